@@ -47,19 +47,19 @@ func (p *honestPlane) find(id string) *order.Order {
 }
 
 // queue returns the orders that have not ended.
-func (p *honestPlane) queue() (queue []order.Entry) {
+func (p *honestPlane) queue() (queue []order.QueueEntry) {
 	for _, o := range p.orders {
 		if o.StateAt(p.now) == wire.OrderExpired && !o.Ended() {
 			o.Expire(p.now)
 		}
 		if !o.Ended() {
-			queue = append(queue, o.Entry())
+			queue = append(queue, o.QueueEntry())
 		}
 	}
 	return queue
 }
 
-func (p *honestPlane) checkedIn() bool { return order.Waiting(p.queue()) }
+func (p *honestPlane) checkedIn() bool { return order.MayNeedAnnouncement(p.queue()) }
 
 // send delivers a request, delays it, or loses it or its answer.
 func (p *honestPlane) send(request func()) error {
@@ -87,7 +87,7 @@ func (p *honestPlane) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Or
 	var offer wire.OrderOffer
 	err := p.send(func() {
 		queue := p.queue()
-		i := order.Next(queue, order.ClaimOf(&c), p.now)
+		i := order.NextToDeliver(queue, order.ClaimOf(&c), p.now)
 		if i < 0 {
 			return
 		}
@@ -106,7 +106,7 @@ func (p *honestPlane) RenewOrder(context.Context, string) (*wire.OrderLease, err
 
 func (p *honestPlane) ReportOrder(_ context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	return &wire.OrderLease{LeaseS: 300}, p.send(func() {
-		changed, _ := p.find(id).Report(&r, p.now)
+		changed, _ := p.find(id).ApplyReport(&r, p.now)
 		p.note("the plane hears that %s is %s %s; changed: %t", id, r.State, r.Code, changed)
 	})
 }
@@ -134,7 +134,7 @@ func (p *honestPlane) submit(id string) {
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
 }
 
-var person = machine.By{Actor: "person:dana", Person: "dana"}
+var person = machine.Requester{Actor: "person:dana", Person: "dana"}
 
 func newWorld(t testing.TB, seed uint64) *world {
 	return &world{TB: t, rng: rand.New(rand.NewPCG(seed, 0)), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),

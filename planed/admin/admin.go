@@ -28,40 +28,40 @@ import (
 
 // Status is the output of `planed status` (schema fleet.plane-status/v1).
 type Status struct {
-	Schema       string         `json:"schema"`
-	URL          string         `json:"url"`
-	Version      string         `json:"version"`
-	PID          int            `json:"pid"`
-	StartedAt    wire.Time      `json:"started_at"`
-	CAPin        string         `json:"ca_pin,omitempty"` // empty if the plane runs with --tls-cert
-	LeafExpires  *wire.Time     `json:"certificate_expires_at"`
-	IntervalS    float64        `json:"interval_s"`
-	MinGapS      float64        `json:"min_gap_s"`
-	TestFloorS   float64        `json:"test_floor_s,omitempty"`
-	Machines     int            `json:"machines"`
-	Tombstones   int            `json:"tombstones"`
-	Persons      int            `json:"persons"`
-	Tokens       int            `json:"tokens"`
-	Connections  int64          `json:"connections"`
-	Keep         int64          `json:"keep_connections"`
-	StoreBytes   int64          `json:"store_bytes"`
-	StoreQueued  int            `json:"store_queued"`
-	StoreError   string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
-	StoreUnread  bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
-	StoreFlushed *wire.Time     `json:"store_flushed_at"`
-	AuditHead    wire.AuditHead `json:"audit_head"`
-	RolledBack   bool           `json:"rolled_back,omitempty"` // see wire.Rollback
-	AuditEntries int64          `json:"audit_entries"`         // number of audit entries in the store
-	AuditBytes   int64          `json:"audit_bytes"`           // size of the audit entries in bytes
-	Notify       string         `json:"notify_error,omitempty"`
-	AuditSink    string         `json:"audit_sink_error,omitempty"`
-	Expiring     []wire.Expiry  `json:"expiring,omitempty"`
-	Gate         *Gate          `json:"gate,omitempty"`
-	Replicas     []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
+	Schema               string         `json:"schema"`
+	URL                  string         `json:"url"`
+	Version              string         `json:"version"`
+	PID                  int            `json:"pid"`
+	StartedAt            wire.Time      `json:"started_at"`
+	CAPin                string         `json:"ca_pin,omitempty"` // empty if the plane runs with --tls-cert
+	CertificateExpiresAt *wire.Time     `json:"certificate_expires_at"`
+	IntervalS            float64        `json:"interval_s"`
+	MinGapS              float64        `json:"min_gap_s"`
+	TestFloorS           float64        `json:"test_floor_s,omitempty"`
+	Machines             int            `json:"machines"`
+	Tombstones           int            `json:"tombstones"`
+	Persons              int            `json:"persons"`
+	Tokens               int            `json:"tokens"`
+	Connections          int64          `json:"connections"`
+	KeepConnections      int64          `json:"keep_connections"`
+	StoreBytes           int64          `json:"store_bytes"`
+	StoreQueued          int            `json:"store_queued"`
+	StoreError           string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
+	StoreUnread          bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
+	StoreFlushedAt       *wire.Time     `json:"store_flushed_at"`
+	AuditHead            wire.AuditHead `json:"audit_head"`
+	RolledBack           bool           `json:"rolled_back,omitempty"` // see wire.Rollback
+	AuditEntries         int64          `json:"audit_entries"`         // number of audit entries in the store
+	AuditBytes           int64          `json:"audit_bytes"`           // size of the audit entries in bytes
+	NotifyError          string         `json:"notify_error,omitempty"`
+	AuditSinkError       string         `json:"audit_sink_error,omitempty"`
+	Expiring             []wire.Expiry  `json:"expiring,omitempty"`
+	Gate                 *GateStatus    `json:"gate,omitempty"`
+	Replicas             []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
 }
 
-// Gate describes the gate token and its rotation.
-type Gate struct {
+// GateStatus describes the gate token and its rotation.
+type GateStatus struct {
 	Version  int64  `json:"version"` // the version that machines should hold
 	Retiring int64  `json:"retiring,omitempty"`
 	Rotation string `json:"rotation,omitempty"` // the step of the running rotation
@@ -75,55 +75,55 @@ type Gate struct {
 // SchemaStatus names the Status document.
 const SchemaStatus = "fleet.plane-status/v1"
 
-// Report is the output of `planed check` (schema fleet.plane-check/v1).
-type Report struct {
+// CheckReport is the output of `planed check` (schema fleet.plane-check/v1).
+type CheckReport struct {
 	Schema   string   `json:"schema"`
 	OK       bool     `json:"ok"`
 	Problems []string `json:"problems"`
 }
 
-// SchemaReport names the Report document.
-const SchemaReport = "fleet.plane-check/v1"
+// SchemaCheckReport names the CheckReport document.
+const SchemaCheckReport = "fleet.plane-check/v1"
 
-// Recovered is the output of `planed recover-owner` (schema fleet.plane-recovered/v1).
-type Recovered struct {
+// RecoveredOwner is the output of `planed recover-owner` (schema fleet.plane-recovered/v1).
+type RecoveredOwner struct {
 	Schema     string `json:"schema"`
 	Owner      string `json:"owner"`
 	InviteFile string `json:"invite_file"`
 	// Alone is true if the new invitation is now the only way to log in as an owner.
-	Alone  bool     `json:"alone,omitempty"`
-	Keys   []Key    `json:"keys,omitempty"`         // keys that can still log in as the owner
-	Others []string `json:"other_owners,omitempty"` // other owners who can log in
+	Alone       bool       `json:"alone,omitempty"`
+	Keys        []OwnerKey `json:"keys,omitempty"`         // keys that can still log in as the owner
+	OtherOwners []string   `json:"other_owners,omitempty"` // other owners who can log in
 }
 
-// Key is an SSH key of an owner.
-type Key struct {
+// OwnerKey is an SSH key of an owner.
+type OwnerKey struct {
 	Fingerprint string    `json:"fingerprint"`
 	AddedAt     wire.Time `json:"added_at"`
 }
 
-// SchemaRecovered names the Recovered document.
+// SchemaRecovered names the RecoveredOwner document.
 const SchemaRecovered = "fleet.plane-recovered/v1"
 
-// Exported is the result of exporting the audit log (schema fleet.audit-exported/v1).
-type Exported struct {
+// AuditExported is the result of exporting the audit log (schema fleet.audit-exported/v1).
+type AuditExported struct {
 	Schema string         `json:"schema"`
 	File   string         `json:"file"`
 	First  uint64         `json:"first"` // sequence number of the first exported entry
 	Head   wire.AuditHead `json:"head"`  // the last entry
 }
 
-// SchemaExported names the Exported document.
+// SchemaExported names the AuditExported document.
 const SchemaExported = "fleet.audit-exported/v1"
 
-// Pruned is the result of pruning the audit log (schema fleet.audit-pruned/v1).
-type Pruned struct {
+// AuditPruned is the result of pruning the audit log (schema fleet.audit-pruned/v1).
+type AuditPruned struct {
 	Schema  string         `json:"schema"`
 	Removed uint64         `json:"removed"` // number of removed entries
 	Through wire.AuditHead `json:"through"` // the last removed entry
 }
 
-// SchemaPruned names the Pruned document.
+// SchemaPruned names the AuditPruned document.
 const SchemaPruned = "fleet.audit-pruned/v1"
 
 // Service is what a running plane offers to its administrator.
@@ -137,27 +137,27 @@ type Service interface {
 
 // Maintenance holds the operations that are available whether or not the plane is running.
 type Maintenance interface {
-	Check(ctx context.Context) (Report, error)
+	CheckStore(ctx context.Context) (CheckReport, error)
 	Backup(ctx context.Context, w io.Writer) error
 	// ExportAudit writes the audit log, one entry as JSON per line.
 	ExportAudit(ctx context.Context, w io.Writer) error
 	// PruneAudit removes the audit entries up to and including "through". The caller must have a verified
 	// copy of them. "first" is the number of the first entry in that copy.
-	PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (Pruned, error)
+	PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (AuditPruned, error)
 	// RecoverOwner creates an invitation for an owner. If alone is true, it also locks all other
 	// owners and removes the keys, sessions and tokens of the invited owner. Only the holder of the
 	// invitation can then log in as an owner.
-	RecoverOwner(ctx context.Context, owner string, alone bool) (Recovered, error)
+	RecoverOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error)
 	// RecoverRollback resolves a rollback of the store.
 	RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error)
-	// BehindOnRoots returns the machines that have not confirmed the latest change of the trust roots.
-	BehindOnRoots(ctx context.Context) (Machines, error)
+	// MachinesBehindOnRoots returns the machines that have not confirmed the latest change of the trust roots.
+	MachinesBehindOnRoots(ctx context.Context) (MachineSample, error)
 }
 
 // Listen creates the admin socket in dir, replacing any existing one. The caller must hold the store's lock.
 // That guarantees that no other plane is using dir, so an existing socket must be stale.
 func Listen(dir, name string) (net.Listener, error) {
-	path, done, err := short(dir, name)
+	path, done, err := shortSocketPath(dir, name)
 	if err != nil {
 		return nil, err
 	}
@@ -167,13 +167,13 @@ func Listen(dir, name string) (net.Listener, error) {
 		return nil, fmt.Errorf("cannot create the admin socket: %w", err)
 	}
 	l.SetUnlinkOnClose(false) // Close must not unlink the path, which becomes invalid once done() is called
-	return &checked{l}, nil
+	return &sameUserListener{l}, nil
 }
 
-// checked is a listener that refuses connections from other users.
-type checked struct{ net.Listener }
+// sameUserListener is a listener that refuses connections from other users.
+type sameUserListener struct{ net.Listener }
 
-func (c *checked) Accept() (net.Conn, error) {
+func (c *sameUserListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := c.Listener.Accept()
 		if err != nil {
@@ -191,51 +191,51 @@ func Handler(s Service) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		v, err := s.Status(r.Context())
-		answer(w, v, err)
+		writeResult(w, v, err)
 	})
 
 	mux.HandleFunc("POST /check", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.Check(r.Context())
-		answer(w, v, err)
+		v, err := s.CheckStore(r.Context())
+		writeResult(w, v, err)
 	})
 
 	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) {
-		answer(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
+		writeResult(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
 	})
 	mux.HandleFunc("GET /behind-on-roots", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.BehindOnRoots(r.Context())
-		answer(w, v, err)
+		v, err := s.MachinesBehindOnRoots(r.Context())
+		writeResult(w, v, err)
 	})
 
-	mux.HandleFunc("GET /backup", stream(s.Backup))
-	mux.HandleFunc("GET /audit", stream(s.ExportAudit))
+	mux.HandleFunc("GET /backup", streamHandler(s.Backup))
+	mux.HandleFunc("GET /audit", streamHandler(s.ExportAudit))
 	mux.HandleFunc("POST /audit/prune", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		first, err := strconv.ParseUint(q.Get("first"), 10, 64)
 		seq, err2 := strconv.ParseUint(q.Get("seq"), 10, 64)
-		var v Pruned
+		var v AuditPruned
 		if err = errors.Join(err, err2); err == nil {
 			v, err = s.PruneAudit(r.Context(), first, wire.AuditHead{Seq: seq, Hash: q.Get("hash")})
 		}
-		answer(w, v, err)
+		writeResult(w, v, err)
 	})
 
 	mux.HandleFunc("POST /recover-owner", func(w http.ResponseWriter, r *http.Request) {
 		v, err := s.RecoverOwner(r.Context(), r.URL.Query().Get("owner"), r.URL.Query().Get("alone") == "true")
-		answer(w, v, err)
+		writeResult(w, v, err)
 	})
 
-	mux.HandleFunc("POST /recover-rollback", recoverRollback(s))
+	mux.HandleFunc("POST /recover-rollback", recoverRollbackHandler(s))
 	return mux
 }
 
-// stream returns a handler that answers with the output of f.
-func stream(f func(context.Context, io.Writer) error) http.HandlerFunc {
+// streamHandler returns a handler that answers with the output of f.
+func streamHandler(f func(context.Context, io.Writer) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		out := &startedWriter{Writer: w}
 		if err := f(r.Context(), out); err != nil && !out.started {
-			answer(w, nil, err)
+			writeResult(w, nil, err)
 		} else if err != nil {
 			// Abort the connection, so that the client does not mistake a partial
 			// copy for a complete one.
@@ -255,7 +255,7 @@ func (w *startedWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
-func answer(w http.ResponseWriter, v any, err error) {
+func writeResult(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		f := fault.Of(err)
@@ -281,7 +281,7 @@ type Client struct{ http *http.Client }
 // none.
 func Dial(dir, name string) (*Client, error) {
 	dial := func(ctx context.Context) (net.Conn, error) {
-		path, done, err := short(dir, name)
+		path, done, err := shortSocketPath(dir, name)
 		if err != nil {
 			return nil, err
 		}
@@ -293,7 +293,7 @@ func Dial(dir, name string) (*Client, error) {
 			return nil, err
 		}
 
-		if err := checkServer(conn.(*net.UnixConn), dir); err != nil {
+		if err := checkServerUser(conn.(*net.UnixConn), dir); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -317,10 +317,10 @@ func Dial(dir, name string) (*Client, error) {
 	}}}, nil
 }
 
-// checkServer returns an error unless the process that serves the socket runs as this account or as
+// checkServerUser returns an error unless the process that serves the socket runs as this account or as
 // root. If this process runs as root, it also accepts a server that runs as the owner of the data
 // directory.
-func checkServer(conn *net.UnixConn, dir string) error {
+func checkServerUser(conn *net.UnixConn, dir string) error {
 	uids := []int{os.Getuid(), 0}
 	if uids[0] == 0 {
 		st, err := os.Stat(dir)
@@ -358,7 +358,7 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 	return resp, nil
 }
 
-func get[T any](ctx context.Context, c *Client, method, path string) (v T, err error) {
+func requestJSON[T any](ctx context.Context, c *Client, method, path string) (v T, err error) {
 	resp, err := c.do(ctx, method, path, nil)
 	if err != nil {
 		return v, err
@@ -370,14 +370,14 @@ func get[T any](ctx context.Context, c *Client, method, path string) (v T, err e
 
 // Status returns the status of the plane.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	return get[Status](ctx, c, "GET", "/status")
+	return requestJSON[Status](ctx, c, "GET", "/status")
 }
 
 // Pause implements Service.
 func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if _, err := get[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
+	if _, err := requestJSON[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
 		if fault.Of(err).Exit == fault.Refused {
 			return err
 		}
@@ -387,29 +387,31 @@ func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 	return nil
 }
 
-// Check verifies the store.
-func (c *Client) Check(ctx context.Context) (Report, error) {
-	return get[Report](ctx, c, "POST", "/check")
+// CheckStore verifies the store.
+func (c *Client) CheckStore(ctx context.Context) (CheckReport, error) {
+	return requestJSON[CheckReport](ctx, c, "POST", "/check")
 }
 
 // RecoverOwner creates an invitation for an owner. See Service.
-func (c *Client) RecoverOwner(ctx context.Context, owner string, alone bool) (Recovered, error) {
-	return get[Recovered](ctx, c, "POST", "/recover-owner?owner="+url.QueryEscape(owner)+"&alone="+strconv.FormatBool(alone))
+func (c *Client) RecoverOwner(ctx context.Context, owner string, alone bool) (RecoveredOwner, error) {
+	return requestJSON[RecoveredOwner](ctx, c, "POST", "/recover-owner?owner="+url.QueryEscape(owner)+"&alone="+strconv.FormatBool(alone))
 }
 
 // PruneAudit removes old entries of the audit log.
-func (c *Client) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (Pruned, error) {
+func (c *Client) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (AuditPruned, error) {
 	q := url.Values{"first": {strconv.FormatUint(first, 10)}, "seq": {strconv.FormatUint(through.Seq, 10)}, "hash": {through.Hash}}
-	return get[Pruned](ctx, c, "POST", "/audit/prune?"+q.Encode())
+	return requestJSON[AuditPruned](ctx, c, "POST", "/audit/prune?"+q.Encode())
 }
 
 // Backup copies the store to w.
-func (c *Client) Backup(ctx context.Context, w io.Writer) error { return c.copy(ctx, "/backup", w) }
+func (c *Client) Backup(ctx context.Context, w io.Writer) error { return c.download(ctx, "/backup", w) }
 
 // ExportAudit copies the audit log to w.
-func (c *Client) ExportAudit(ctx context.Context, w io.Writer) error { return c.copy(ctx, "/audit", w) }
+func (c *Client) ExportAudit(ctx context.Context, w io.Writer) error {
+	return c.download(ctx, "/audit", w)
+}
 
-func (c *Client) copy(ctx context.Context, path string, w io.Writer) error {
+func (c *Client) download(ctx context.Context, path string, w io.Writer) error {
 	resp, err := c.do(ctx, "GET", path, nil)
 	if err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"plane-status":    Status{Schema: SchemaStatus},
-		"plane-check":     Report{Schema: SchemaReport},
-		"plane-recovered": Recovered{Schema: SchemaRecovered},
-		"audit-exported":  Exported{Schema: SchemaExported},
-		"audit-pruned":    Pruned{Schema: SchemaPruned},
+		"plane-check":     CheckReport{Schema: SchemaCheckReport},
+		"plane-recovered": RecoveredOwner{Schema: SchemaRecovered},
+		"audit-exported":  AuditExported{Schema: SchemaExported},
+		"audit-pruned":    AuditPruned{Schema: SchemaPruned},
 	})
 }

@@ -6,24 +6,24 @@ import (
 	"strings"
 )
 
-// maxNames is how many machines a Machines value names.
+// maxNames is how many machines a MachineSample value names.
 const maxNames = 50
 
-// Machines counts machines, and names the first ones.
-type Machines struct {
+// MachineSample counts machines, and names the first ones.
+type MachineSample struct {
 	Count int      `json:"count"`
 	Names []string `json:"names"`
 }
 
 // Add counts a machine.
-func (m *Machines) Add(name string) {
+func (m *MachineSample) Add(name string) {
 	m.Count++
 	if len(m.Names) < maxNames {
 		m.Names = append(m.Names, name)
 	}
 }
 
-func (m Machines) String() string {
+func (m MachineSample) String() string {
 	text := strings.Join(m.Names, ", ")
 	if more := m.Count - len(m.Names); more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
@@ -31,7 +31,7 @@ func (m Machines) String() string {
 	return text
 }
 
-// BehindOnRoots implements Maintenance.
-func (c *Client) BehindOnRoots(ctx context.Context) (Machines, error) {
-	return get[Machines](ctx, c, "GET", "/behind-on-roots")
+// MachinesBehindOnRoots implements Maintenance.
+func (c *Client) MachinesBehindOnRoots(ctx context.Context) (MachineSample, error) {
+	return requestJSON[MachineSample](ctx, c, "GET", "/behind-on-roots")
 }

@@ -38,8 +38,8 @@ const (
 	ReplicaUnknown = "unknown" // the replica answering the status request cannot read the database
 )
 
-// Differences describes each setting in which a serving replica differs from the first one in the list.
-func Differences(all []Replica) (found []string) {
+// SettingDifferences describes each setting in which a serving replica differs from the first one in the list.
+func SettingDifferences(all []Replica) (found []string) {
 	for _, r := range all {
 		for _, flag := range slices.Sorted(maps.Keys(r.Settings)) {
 			if own, known := all[0].Settings[flag]; known && own != r.Settings[flag] && r.State == ReplicaServing {

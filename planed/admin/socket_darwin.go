@@ -5,12 +5,12 @@ import (
 	"path/filepath"
 )
 
-const maxPath = 103
+const maxSocketPath = 103
 
-func short(dir, name string) (path string, done func(), err error) {
+func shortSocketPath(dir, name string) (path string, done func(), err error) {
 	p := filepath.Join(dir, name)
-	if len(p) > maxPath {
-		return "", nil, fmt.Errorf("the path %s is too long for a socket (limit %d bytes)", p, maxPath)
+	if len(p) > maxSocketPath {
+		return "", nil, fmt.Errorf("the path %s is too long for a socket (limit %d bytes)", p, maxSocketPath)
 	}
 	return p, func() {}, nil
 }

@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 )
 
-// maxPath is the maximum length of a socket's path in bytes.
-const maxPath = 107
+// maxSocketPath is the maximum length of a socket's path in bytes.
+const maxSocketPath = 107
 
-// short returns a path to the socket that fits in maxPath bytes, even if dir itself is longer. The
+// shortSocketPath returns a path to the socket that fits in maxSocketPath bytes, even if dir itself is longer. The
 // returned path is valid until done is called.
-func short(dir, name string) (path string, done func(), err error) {
-	if p := filepath.Join(dir, name); len(p) <= maxPath {
+func shortSocketPath(dir, name string) (path string, done func(), err error) {
+	if p := filepath.Join(dir, name); len(p) <= maxSocketPath {
 		return p, func() {}, nil
 	}
 	d, err := os.Open(dir)

@@ -12,7 +12,7 @@ import (
 
 func TestCopyThatCannotStartNamesCause(t *testing.T) {
 	rec := httptest.NewRecorder()
-	stream(func(context.Context, io.Writer) error { return errors.New("no database") })(rec, httptest.NewRequest("GET", "/backup", nil))
+	streamHandler(func(context.Context, io.Writer) error { return errors.New("no database") })(rec, httptest.NewRequest("GET", "/backup", nil))
 	if rec.Code != http.StatusInternalServerError || !strings.Contains(rec.Body.String(), "no database") {
 		t.Errorf("status %d: %s", rec.Code, rec.Body)
 	}

@@ -36,11 +36,11 @@ var limitedRoutes = map[string]string{
 	"POST " + wire.PathBatches + "/{submitter}/{id}/cancel": wire.ScopeOrder,
 }
 
-var errLimited = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
+var errLimited = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
 	Message: "your key is limited and does not allow this operation", Hint: "run fleet team status to see what the key allows"}}
 
-// withinLimits reports whether the caller is not limited, or has a key that may use the route.
-func withinLimits(rt *Route, p store.Principal) bool {
+// passesRouteLimits reports whether the caller is not limited, or has a key that may use the route.
+func passesRouteLimits(rt *Route, p store.Principal) bool {
 	return p.Role != wire.RoleLimited || (p.Kind == "person" && slices.Contains(p.Scopes, limitedRoutes[rt.Method+" "+rt.Path]))
 }
 
@@ -49,11 +49,11 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 	limited := req.Role == wire.RoleLimited
 	switch {
 	case !limited && !wire.IsRole(req.Role):
-		return bad("role must be owner, operator, member or limited, not %.64q", req.Role)
+		return badRequestf("role must be owner, operator, member or limited, not %.64q", req.Role)
 	case len(req.Keys) == 0 || len(req.Keys) > store.MaxKeys:
-		return bad(`"keys" must have 1 to %d elements`, store.MaxKeys)
-	case limited && !a.Replica.OthersHave(wire.FeatureAccess): // it would take the person for a member
-		return bad("one of the plane's replicas is too old to support limited users")
+		return badRequestf(`"keys" must have 1 to %d elements`, store.MaxKeys)
+	case limited && !a.Replica.PeersSupport(wire.FeatureAccess): // it would take the person for a member
+		return badRequestf("one of the plane's replicas is too old to support limited users")
 	}
 
 	change := store.PersonChange{Role: req.Role}
@@ -63,15 +63,15 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 			return err
 		}
 		if !limited && (k.ViewOnly || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
-			return bad(`"until", "view", "releases" and "machines" require the limited role`)
+			return badRequestf(`"until", "view", "releases" and "machines" require the limited role`)
 		}
 
 		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
-			return bad(`"until" is out of range`)
+			return badRequestf(`"until" is out of range`)
 		}
 
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.ViewOnly,
-			Publishes: machine.Publishing{Releases: k.Releases, Machines: k.Machines}})
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey, Until: k.Until.Time, View: k.ViewOnly,
+			Publishes: machine.PublishScope{Releases: k.Releases, Machines: k.Machines}})
 	}
 
 	return a.changePerson(c, change, wire.PersonRoleSet)

@@ -40,7 +40,7 @@ func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
 		must(t, err)
 		for _, rt := range Routes {
 			route := rt.Method + " " + rt.Path
-			if rt.Who.own() || route == "POST /v1/logout" {
+			if rt.Caller.handlerAuthenticates() || route == "POST /v1/logout" {
 				continue
 			}
 			rec := w.do(rt.Method, parameter.ReplaceAllString(rt.Path, "stu"), session, "")
@@ -64,7 +64,7 @@ func TestLimitEndsEarlierSessions(t *testing.T) { // R8
 		t.Errorf("the limited session gets %d, and the earlier one %d: %v", status(session), status(w.creds["member"]), err)
 	}
 
-	if _, err := limitedSession(t, w, "member", until(0)); !errors.Is(err, store.ErrRefused) || status(session) != http.StatusUnauthorized {
+	if _, err := limitedSession(t, w, "member", until(0)); !errors.Is(err, store.ErrLoginRefused) || status(session) != http.StatusUnauthorized {
 		t.Errorf("after the key's end, its session gets %d, and a login %v", status(session), err)
 	}
 }

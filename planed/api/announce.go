@@ -12,11 +12,11 @@ const (
 	maxQueueReads = 64
 )
 
-// announcesOrder reports whether the answer to a check-in should make a machine with waiting orders claim. If the store does
+// shouldAnnounceOrder reports whether the answer to a check-in should make a machine with waiting orders claim. If the store does
 // not tell in time, it returns true, because a needless claim costs only a request.
-func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time) bool {
+func (a *API) shouldAnnounceOrder(ctx context.Context, machine string, now time.Time) bool {
 	select {
-	case a.queueReads <- struct{}{}:
+	case a.queueReadSlots <- struct{}{}:
 	default:
 		return true
 	}
@@ -30,7 +30,7 @@ func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time)
 		announces := true
 		defer func() {
 			recover() // a damaged page panics; the machine's claim meets the same page, and its handler logs that
-			<-a.queueReads
+			<-a.queueReadSlots
 			answer <- announces
 		}()
 		should, err := a.Store.ShouldClaim(ctx, machine, now)

@@ -43,18 +43,18 @@ type Config struct {
 	Now     func() time.Time
 	// RequireTouch makes people touch a security key for each admission and approval.
 	RequireTouch bool
-	// Certificates issues and reads machine certificates. MTLSURL is the URL of the
+	// MachineCA issues and reads machine certificates. MTLSURL is the URL of the
 	// listener that accepts them, or empty if there is none. CertificateLifetime is how
 	// long a machine certificate is valid; 0 means the default.
-	Certificates        Authority
+	MachineCA           Authority
 	MTLSURL             string
 	CertificateLifetime time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
 	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
 	PagesURL string
-	// Expiry finds the certificates and tokens that expire soon. It can be nil.
-	Expiry *expirywarn.Watch
+	// ExpiryWatch finds the certificates and tokens that expire soon. It can be nil.
+	ExpiryWatch *expirywarn.Watch
 	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int
@@ -64,20 +64,20 @@ type Config struct {
 	// nil, the URL is fixed at Config.URL. If Trust is nil, the roots are fixed.
 	SignedURL *signedconfig.URL
 	Trust     *signedconfig.Trust
-	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
+	// KeepAlive reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
-	Keep func() bool
-	// NextCheckIn, if set, gets the context of a check-in and the interval of a machine that has its own.
-	NextCheckIn func(context.Context, time.Duration)
-	// Refused, if set, is called when the plane rejects a machine's check-in because it is overloaded.
-	Refused func()
+	KeepAlive func() bool
+	// OnOwnInterval, if set, gets the context of a check-in and the interval of a machine that has its own.
+	OnOwnInterval func(context.Context, time.Duration)
+	// OnCheckInShed, if set, is called when the plane rejects a machine's check-in because it is overloaded.
+	OnCheckInShed func()
 	// Replica represents this process among the plane's replicas. It is nil if the store does not support
 	// replicas.
 	Replica *replica.Instance
-	// Restored keeps people out of a restored plane. It can be nil.
-	Restored *restoremark.Mark
-	// Rollback issues and judges receipts. It can be nil.
-	Rollback *rollback.Watch
+	// RestoreMark keeps people out of a restored plane. It can be nil.
+	RestoreMark *restoremark.Mark
+	// RollbackWatch issues and judges receipts. It can be nil.
+	RollbackWatch *rollback.Detector
 	// AddHostFacts sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
 	AddHostFacts func(*wire.Overview)
 }
@@ -85,21 +85,21 @@ type Config struct {
 // API is the HTTP interface of the plane.
 type API struct {
 	Config
-	nonces   login.Verifier
-	failures login.Limiter
-	metrics  *metrics
-	health   health
-	running  [callerClasses]atomic.Int64
-	calls    sync.Pool
-	logged   atomic.Int64 // when a store error was last logged, in Unix seconds
-	engines  map[string]*rotation.Engine
-	gated    []string // paths that require a gate token
-	bodies   bodies
-	quota    quota
-	slots    slots
-	ownURL   func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check-in
+	loginVerifier    login.Verifier
+	loginLimiter     login.Limiter
+	metrics          *metrics
+	health           health
+	runningByClass   [numCallerClasses]atomic.Int64
+	callPool         sync.Pool
+	storeErrLoggedAt atomic.Int64 // when a store error was last logged, in Unix seconds
+	rotationEngines  map[string]*rotation.Engine
+	gatedPaths       []string // paths that require a gate token
+	bodies           bodyTracker
+	quota            quota
+	concurrency      concurrencyLimiter
+	isOwnURLFunc     func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check-in
 
-	queueReads chan struct{} // has an element for each check-in that reads a queue
+	queueReadSlots chan struct{} // has an element for each check-in that reads a queue
 }
 
 // New returns an API.
@@ -107,118 +107,118 @@ func New(c Config) *API {
 	if c.MaxConcurrent == 0 {
 		c.MaxConcurrent = 1024
 	}
-	if c.Refused == nil {
-		c.Refused = func() {}
+	if c.OnCheckInShed == nil {
+		c.OnCheckInShed = func() {}
 	}
-	if c.NextCheckIn == nil {
-		c.NextCheckIn = func(context.Context, time.Duration) {}
+	if c.OnOwnInterval == nil {
+		c.OnOwnInterval = func(context.Context, time.Duration) {}
 	}
 
-	if c.Keep == nil {
-		c.Keep = func() bool { return true }
+	if c.KeepAlive == nil {
+		c.KeepAlive = func() bool { return true }
 	}
 	if c.CertificateLifetime == 0 {
 		c.CertificateLifetime = DefaultCertificateLifetime
 	}
 
-	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
-	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
+	a := &API{Config: c, queueReadSlots: make(chan struct{}, maxQueueReads)}
+	a.loginVerifier = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
 	if c.Replica != nil {
-		a.nonces.Key = c.Replica.Shared.Key("nonces")
+		a.loginVerifier.NonceKey = c.Replica.Shared.DeriveKey("nonces")
 	}
 
-	a.failures = login.Limiter{Now: c.Now}
+	a.loginLimiter = login.Limiter{Now: c.Now}
 	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLifetime, c.Now)
 	a.metrics.registry.MustRegister(&problemGauges{api: a})
-	if c.Expiry != nil {
-		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})
+	if c.ExpiryWatch != nil {
+		a.metrics.registry.MustRegister(expiringCollector{watch: c.ExpiryWatch, now: c.Now})
 	}
 
-	a.engines = map[string]*rotation.Engine{}
+	a.rotationEngines = map[string]*rotation.Engine{}
 	for _, rt := range Routes {
-		if rt.Who.gated() {
-			a.gated = append(a.gated, rt.Path)
+		if rt.Caller.needsGateToken() {
+			a.gatedPaths = append(a.gatedPaths, rt.Path)
 		}
 	}
 
-	a.calls.New = func() any { return new(call) }
+	a.callPool.New = func() any { return new(call) }
 	a.quota.now = c.Now
-	a.bodies = bodies{most: unreadMost, now: c.Now}
-	a.ownURL = a.isOwnURL
+	a.bodies = bodyTracker{budgetBytes: bodyBudgetBytes, now: c.Now}
+	a.isOwnURLFunc = a.isOwnURL
 	return a
 }
 
-// Sweep drops expired entries: used nonces, failed logins and quota buckets. Call it about once a minute.
-func (a *API) Sweep() {
-	a.nonces.Sweep()
-	a.failures.Sweep()
+// SweepExpired drops expired entries: used nonces, failed logins and quota buckets. Call it about once a minute.
+func (a *API) SweepExpired() {
+	a.loginVerifier.Sweep()
+	a.loginLimiter.Sweep()
 	a.quota.sweep()
 }
 
 // call holds the state and buffers for one request. These structs are pooled, so a handler must not keep one
 // after returning.
 type call struct {
-	w             http.ResponseWriter
-	r             *http.Request
-	body          []byte
-	complete      bool // the body was read to its end
-	who           store.Principal
-	with          secret.Digest // digest of the session or token
-	gate          gatetoken.Use // the presented gate token
-	leave         func()        // releases the request's concurrency slots; nil if it holds none
-	useAttributed bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
-	old           bool          // the request was sent to a plane URL that is being retired
-	machine       bool          // the request was assigned to machineClass
+	w                http.ResponseWriter
+	r                *http.Request
+	body             []byte
+	bodyComplete     bool // the body was read to its end
+	principal        store.Principal
+	credentialDigest secret.Digest // digest of the session or token
+	gateUse          gatetoken.Use // the presented gate token
+	releaseSlots     func()        // releases the request's concurrency slots; nil if it holds none
+	useAttributed    bool          // a known machine sent the request, so do not record an unknown caller with Store.RecordCallerUse
+	usedRetiringURL  bool          // the request was sent to a plane URL that is being retired
+	isMachineClass   bool          // the request was assigned to machineClass
 
-	receipts     *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
-	freshReceipt bool            // the new receipt must cover the latest change
+	receipts          *rollback.Detector // set if the caller's receipt was judged, so that it may get a new one
+	needsFreshReceipt bool               // the new receipt must cover the latest change
 
-	made []byte // buffer for the answer to a check-in
+	answerBuf []byte // buffer for the answer to a check-in
 }
 
-// release returns the call to the pool, unless its buffer is unusually large.
-func (a *API) release(c *call) {
-	if cap(c.body) > pooledBody {
+// recycleCall returns the call to the pool, unless its buffer is unusually large.
+func (a *API) recycleCall(c *call) {
+	if cap(c.body) > maxPooledBuffer {
 		return
 	}
-	*c = call{body: c.body[:0], made: c.made}
-	a.calls.Put(c)
+	*c = call{body: c.body[:0], answerBuf: c.answerBuf}
+	a.callPool.Put(c)
 }
 
 func (c *call) ctx() context.Context { return c.r.Context() }
 
-// by returns the caller's identity, for passing to the store.
-func (c *call) by() machine.By {
+// requester returns the caller's identity, for passing to the store.
+func (c *call) requester() machine.Requester {
 	if c.r.Method == http.MethodGet {
-		return c.who.AsReader(c.with)
+		return c.principal.AsReader(c.credentialDigest)
 	}
-	return c.who.By(c.with)
+	return c.principal.AsActor(c.credentialDigest)
 }
 
-// pooledBody is the maximum size of a buffer that is kept for reuse, in bytes.
-const pooledBody = largeBody
+// maxPooledBuffer is the maximum size of a buffer that is kept for reuse, in bytes.
+const maxPooledBuffer = largeBody
 
-// serve returns the HTTP handler for a route, wrapped with authentication and request limits.
-func (a *API) serve(rt *Route) http.Handler {
-	counters := a.metrics.route(rt)
+// routeHandler returns the HTTP handler for a route, wrapped with authentication and request limits.
+func (a *API) routeHandler(rt *Route) http.Handler {
+	counters := a.metrics.countersFor(rt)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !a.Keep() {
+		if !a.KeepAlive() {
 			w.Header()["Connection"] = closeHeader
 		}
 
-		c := a.calls.Get().(*call)
-		defer a.release(c)
+		c := a.callPool.Get().(*call)
+		defer a.recycleCall(c)
 
 		c.w, c.r = w, r
 		a.judgeReceipt(rt, c)
 
 		// Check the gate token and the host name before reading the body.
-		err := a.upToDate(rt, c)
+		err := a.ensureFreshState(rt, c)
 		passed := true
-		if err == nil && rt.Who.gated() && a.Gate != nil {
-			passed, err = a.pass(rt, c)
+		if err == nil && rt.Caller.needsGateToken() && a.Gate != nil {
+			passed, err = a.passesGate(rt, c)
 		}
-		if err == nil && rt.Who.gated() && (!passed || (a.SignedURL != nil && !a.isAcceptedHost(c))) {
+		if err == nil && rt.Caller.needsGateToken() && (!passed || (a.SignedURL != nil && !a.isAcceptedHost(c))) {
 			counters.refused(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)
@@ -227,43 +227,43 @@ func (a *API) serve(rt *Route) http.Handler {
 		// Read the body before the request counts towards MaxConcurrent. Otherwise,
 		// slow senders could use up this limit.
 		if err == nil {
-			err = a.receive(rt, c)
+			err = a.authenticateAndRead(rt, c)
 		}
 
-		if c.leave != nil {
-			defer c.leave()
+		if c.releaseSlots != nil {
+			defer c.releaseSlots()
 		}
 		if err == nil {
 			err = a.admitAndRun(rt, c)
 		}
-		if c.gate.Retiring {
-			a.retiring(rt, c)
+		if c.gateUse.Retiring {
+			a.recordRetiringUse(rt, c)
 		}
 
-		if c.old && !c.useAttributed {
-			a.Store.CallerUsed(wire.MaterialURL, rt.Path, a.Now())
+		if c.usedRetiringURL && !c.useAttributed {
+			a.Store.RecordCallerUse(wire.MaterialURL, rt.Path, a.Now())
 		}
 		if err == nil {
 			counters.ok.Inc()
 			return
 		}
 
-		status, detail := a.explain(err)
+		status, detail := a.errorResponse(err)
 		counters.refused(status).Inc()
 		a.metrics.refusals.WithLabelValues(detail.Code).Inc()
 
 		setRetryAfter(w, status, err)
 		if status == http.StatusServiceUnavailable && isLostCheckIn(rt, c, err) {
-			a.Refused()
+			a.OnCheckInShed()
 		}
 
 		// Close the connection if it was opened with a machine certificate that is
 		// no longer accepted.
-		cut := verified(r.TLS) != nil && (status == http.StatusUnauthorized || status == http.StatusConflict || status == http.StatusGone)
+		cut := verifiedClientCert(r.TLS) != nil && (status == http.StatusUnauthorized || status == http.StatusConflict || status == http.StatusGone)
 		if cut {
 			w.Header()["Connection"] = closeHeader
 		}
-		if !c.complete {
+		if !c.bodyComplete {
 			abandonBody(w, r)
 		}
 		writeError(w, status, detail)
@@ -274,21 +274,21 @@ var closeHeader = []string{"close"}
 
 func (a *API) admitAndRun(rt *Route, c *call) error {
 	class := a.classOf(rt, c)
-	c.machine = class == machineClass
-	if n := a.running[class].Add(1); n > a.width(class) && rt.Path != wire.PathHealthz {
-		a.running[class].Add(-1)
-		a.metrics.shed.Inc()
-		return errShed
+	c.isMachineClass = class == machineClass
+	if n := a.runningByClass[class].Add(1); n > a.concurrencyLimit(class) && rt.Path != wire.PathHealthz {
+		a.runningByClass[class].Add(-1)
+		a.metrics.requestsShed.Inc()
+		return errOverloaded
 	}
-	defer a.running[class].Add(-1)
+	defer a.runningByClass[class].Add(-1)
 
-	if rt.Who.own() {
+	if rt.Caller.handlerAuthenticates() {
 		return rt.handle(a, c)
 	}
 
 	// The session or token can become invalid while the body arrives or the request waits, so check
 	// it again.
-	if err := a.identify(rt, c); err != nil {
+	if err := a.authenticatePerson(rt, c); err != nil {
 		return err
 	}
 
@@ -297,9 +297,9 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	readingPosts := []string{wire.PathResolve, wire.PathEvents, wire.PathOrderSupport, wire.PathBatchLookup}
 	onlyReads := rt.Method == http.MethodGet || slices.Contains(readingPosts, rt.Path)
 	if !onlyReads && rt.Path != wire.PathLogout {
-		from := accounts(c.with, c.who)
+		from := changeAccounts(c.credentialDigest, c.principal)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
-			from = admissionAccounts(c.with, c.who)
+			from = admissionAccounts(c.credentialDigest, c.principal)
 		}
 
 		changes := requestCost(c.body)
@@ -309,7 +309,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 			changes = 1
 		}
 
-		if err := a.charge(changes, from); err != nil {
+		if err := a.chargeQuota(changes, from); err != nil {
 			return err
 		}
 	}
@@ -317,37 +317,37 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	return rt.handle(a, c)
 }
 
-// charge takes credit for changes from a person's quota.
-func (a *API) charge(changes int, from []account) error {
-	if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
-		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key, token or user"}
+// chargeQuota takes credit for changes from a person's quota.
+func (a *API) chargeQuota(changes int, from []quotaAccount) error {
+	if wait := a.quota.charge(changes, a.Store.CountMachines(), from); wait > 0 {
+		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key, token or user"}
 	}
 	return nil
 }
 
-// Admitting charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
+// ChargeAdmission charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
 // it charges nothing and returns how long the person must wait.
-func (a *API) Admitting(session secret.Digest, who store.Principal) (wait time.Duration) {
-	return a.quota.take(1, a.Store.CountMachines(), admissionAccounts(session, who))
+func (a *API) ChargeAdmission(session secret.Digest, who store.Principal) (wait time.Duration) {
+	return a.quota.charge(1, a.Store.CountMachines(), admissionAccounts(session, who))
 }
 
-func allowed(rt *Route, p store.Principal) bool {
+func mayUseRoute(rt *Route, p store.Principal) bool {
 	person := p.Kind == "person"
-	switch rt.Who {
+	switch rt.Caller {
 	case Person:
 		return person
 	case Owner:
 		return person && p.Role == wire.RoleOwner
 	case Scoped:
 		return person || slices.ContainsFunc(rt.Scopes, func(s string) bool { return slices.Contains(p.Scopes, s) })
-	case AnyOne:
+	case SessionOrToken:
 		return true
 	}
 
 	return false
 }
 
-func bearer(r *http.Request) (secret.Text, bool) {
+func bearerToken(r *http.Request) (secret.Text, bool) {
 	h := r.Header["Authorization"]
 	if len(h) != 1 {
 		return secret.Text{}, false
@@ -367,8 +367,8 @@ func (c *call) decodeStrict(v any) error {
 	return decode(d, v)
 }
 
-// body returns a handler that decodes the body of a person's request.
-func body[T any](handle func(*API, *call, T) error) func(*API, *call) error {
+// withJSONBody returns a handler that decodes the body of a person's request.
+func withJSONBody[T any](handle func(*API, *call, T) error) func(*API, *call) error {
 	return func(a *API, c *call) error {
 		var req T
 		if err := c.decodeStrict(&req); err != nil {
@@ -386,10 +386,10 @@ func decodeLenient(body []byte, v any) error {
 
 func decode(d *json.Decoder, v any) error {
 	if err := d.Decode(v); err != nil {
-		return bad("cannot decode the request body: %s", describeJSONError(err))
+		return badRequestf("cannot decode the request body: %s", describeJSONError(err))
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return bad("the request body has extra data after the document")
+		return badRequestf("the request body has extra data after the document")
 	}
 	return nil
 }
@@ -402,7 +402,7 @@ func describeJSONError(err error) string {
 	return strings.TrimPrefix(err.Error(), "json: ")
 }
 
-var jsonType = []string{"application/json"}
+var jsonContentType = []string{"application/json"}
 
 func writeJSON(w http.ResponseWriter, status int, v any) error {
 	var b bytes.Buffer
@@ -413,33 +413,33 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 	}
 
 	h := w.Header()
-	h["Content-Type"] = jsonType
+	h["Content-Type"] = jsonContentType
 	h["Content-Length"] = []string{strconv.Itoa(b.Len())}
-	h["Cache-Control"] = noStore
+	h["Cache-Control"] = noStoreHeader
 	w.WriteHeader(status)
 	w.Write(b.Bytes()) // an error here only means that the client has disconnected
 	return nil
 }
 
-var noStore = []string{"no-store"}
+var noStoreHeader = []string{"no-store"}
 
-func (c *call) answer(v any) error {
-	c.giveReceipt()
+func (c *call) respond(v any) error {
+	c.setReceiptHeader()
 	return writeJSON(c.w, http.StatusOK, v)
 }
 
-// answerOr sends v, or returns err if it is not nil.
-func (c *call) answerOr(v any, err error) error {
+// respondOrFail sends v, or returns err if it is not nil.
+func (c *call) respondOrFail(v any, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(v)
+	return c.respond(v)
 }
 
-// retryAfter returns the Retry-After value in seconds. Unless err specifies a wait, the value is random, so
+// retryAfterSeconds returns the Retry-After value in seconds. Unless err specifies a wait, the value is random, so
 // that rejected clients do not all retry at once (R19).
-func retryAfter(err error) int {
-	var limited *limitedError
+func retryAfterSeconds(err error) int {
+	var limited *rateLimitError
 	var often *store.LimitError
 	var wait time.Duration
 	switch {
@@ -461,9 +461,9 @@ func validityError(s machinecred.Validity, machine string) error {
 	case machinecred.Current, machinecred.Next:
 		return nil
 	case machinecred.Behind:
-		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeBehind, Machine: machine}}
+		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeBehind, Machine: machine}}
 	case machinecred.Revoked:
-		return &refusal{http.StatusGone, wire.ErrorDetail{Code: wire.CodeRevoked, Machine: machine}}
+		return &httpError{http.StatusGone, wire.ErrorDetail{Code: wire.CodeRevoked, Machine: machine}}
 	}
 	return errUnauthorized
 }
@@ -471,6 +471,6 @@ func validityError(s machinecred.Validity, machine string) error {
 // setRetryAfter adds the header Retry-After to the refusals that a client should repeat.
 func setRetryAfter(w http.ResponseWriter, status int, err error) {
 	if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
-		w.Header().Set("Retry-After", strconv.Itoa(retryAfter(err)))
+		w.Header().Set("Retry-After", strconv.Itoa(retryAfterSeconds(err)))
 	}
 }

@@ -88,7 +88,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			Scopes:    scopes,
 			CreatedAt: w.clock.Now(),
 			ExpiresAt: w.clock.Now().Add(time.Hour),
-		}, tok.Digest(), machine.By{Actor: "person:owner"}))
+		}, tok.Digest(), machine.Requester{Actor: "person:owner"}))
 
 		w.creds["token:"+sc] = tok.Reveal()
 	}
@@ -106,7 +106,7 @@ func (w *world) start(policy machine.Policy) {
 	w.t.Cleanup(func() { st.Close() })
 	w.store = st
 	w.api = New(Config{Store: st, URL: "https://plane.example", Policy: policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now,
-		Certificates: anAuthority(w.t), MTLSURL: "https://plane.example:9443"})
+		MachineCA: anAuthority(w.t), MTLSURL: "https://plane.example:9443"})
 	w.h = w.api.Handler()
 }
 
@@ -136,7 +136,7 @@ func (w *world) admit(person string) (string, secret.Text) {
 	w.t.Helper()
 	k := secret.New("fm_")
 	a, err := w.store.Admit(w.t.Context(), machine.Admission{
-		By:           machine.By{Actor: "person:" + person, Person: person},
+		By:           machine.Requester{Actor: "person:" + person, Person: person},
 		Installation: secret.New("").Digest(),
 		Credential:   k.Digest(),
 	}, w.clock.Now())
@@ -318,7 +318,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 // later.
 func TestTokensCannotCreateAnything(t *testing.T) { // R8
 	for _, rt := range Routes {
-		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
+		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Path == wire.PathEvents || rt.Caller.handlerAuthenticates() || rt.Caller == Person || rt.Caller == Owner {
 			continue
 		}
 		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs
@@ -490,8 +490,8 @@ func TestBadInputIsExplained(t *testing.T) {
 func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	refused := 0
-	w.api.Refused = func() { refused++ }
-	w.api.running[machineClass].Store(w.api.width(machineClass))
+	w.api.OnCheckInShed = func() { refused++ }
+	w.api.runningByClass[machineClass].Store(w.api.concurrencyLimit(machineClass))
 
 	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
@@ -505,13 +505,13 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 		t.Errorf("machines lock people out: login %d, list %d", login.Code, list.Code)
 	}
 
-	w.api.running[publicClass].Store(w.api.width(publicClass))
-	w.api.running[personClass].Store(w.api.width(personClass))
+	w.api.runningByClass[publicClass].Store(w.api.concurrencyLimit(publicClass))
+	w.api.runningByClass[personClass].Store(w.api.concurrencyLimit(personClass))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
 		t.Errorf("GET PathHealthz: got status %v, want 200", rec.Code)
 	}
 
-	w.api.running[machineClass].Store(0)
+	w.api.runningByClass[machineClass].Store(0)
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
 		t.Errorf("check: got status %v, want 200", rec.Code)
 	}

@@ -54,7 +54,7 @@ func TestRoutesReadNoMoreThanMaxBody(t *testing.T) {
 
 				rec := httptest.NewRecorder()
 				w.h.ServeHTTP(rec, r)
-				refused := rec.Code == http.StatusUnauthorized && body.read == 0 && (who != "owner" || rt.Who.own())
+				refused := rec.Code == http.StatusUnauthorized && body.read == 0 && (who != "owner" || rt.Caller.handlerAuthenticates())
 				if rec.Code != http.StatusRequestEntityTooLarge && !refused {
 					t.Errorf("%s %s as %s, length %d: %d", rt.Method, rt.Path, who, said, rec.Code)
 				}
@@ -89,7 +89,7 @@ func claims(machine, person string) []string {
 // another.
 func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 	for _, rt := range Routes {
-		if rt.Who == Public || rt.Who == Enrolling { // these routes need no identity
+		if rt.Caller == Public || rt.Caller == Enrolling { // these routes need no identity
 			continue
 		}
 
@@ -106,12 +106,12 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 		headers := append(claims(w.mine, "owner"), wire.HeaderCheckIn, "instance=a; seq=1; machine="+w.mine)
 		before := w.row(w.mine)
 		if rec := w.do(rt.Method, w.target(rt), "", body, headers...); rec.Code != http.StatusUnauthorized &&
-			(!rt.Who.own() || rec.Code != http.StatusBadRequest) {
+			(!rt.Caller.handlerAuthenticates() || rec.Code != http.StatusBadRequest) {
 			t.Errorf("%s %s as nobody who claims to be somebody: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
 		}
 
 		rec := w.do(rt.Method, w.target(rt)+"?machine="+w.mine+"&id="+w.mine, w.creds["machine"], body, headers...)
-		if !rt.Who.own() && rec.Code != http.StatusUnauthorized {
+		if !rt.Caller.handlerAuthenticates() && rec.Code != http.StatusUnauthorized {
 			t.Errorf("%s %s as a machine: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
 		}
 		if strings.Contains(rec.Body.String(), w.mine) {
@@ -166,7 +166,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 
 	for _, name := range hostile {
 		for _, rt := range Routes {
-			if rt.Who.own() || !strings.Contains(rt.Path, "{") {
+			if rt.Caller.handlerAuthenticates() || !strings.Contains(rt.Path, "{") {
 				continue
 			}
 

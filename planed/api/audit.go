@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	auditPage    = 1000
-	auditPageMax = 5000
-	// auditGroup is how many entries a request holds in memory at once. An entry for a label change can be 20
+	auditPageSize    = 1000
+	maxAuditPageSize = 5000
+	// auditChunkSize is how many entries a request holds in memory at once. An entry for a label change can be 20
 	// KB long.
-	auditGroup = 50
+	auditChunkSize = 50
 )
 
-// audit handles GET /v1/audit. Its query parameters are since (RFC 3339), machine (an
+// listAudit handles GET /v1/audit. Its query parameters are since (RFC 3339), machine (an
 // ID), after (a sequence number) and limit.
-func (a *API) audit(c *call) error {
-	f := store.AuditFilter{Limit: auditPage}
+func (a *API) listAudit(c *call) error {
+	f := store.AuditFilter{Limit: auditPageSize}
 	for k, v := range c.r.URL.Query() {
 		var err error
 		switch k {
@@ -29,29 +29,29 @@ func (a *API) audit(c *call) error {
 			f.After, err = strconv.ParseUint(v[0], 10, 63)
 		case "limit":
 			f.Limit, err = strconv.Atoi(v[0])
-			if f.Limit < 1 || f.Limit > auditPageMax {
-				return bad("limit must be from 1 to %d", auditPageMax)
+			if f.Limit < 1 || f.Limit > maxAuditPageSize {
+				return badRequestf("limit must be from 1 to %d", maxAuditPageSize)
 			}
 		case "machine":
 			if f.Machine = v[0]; !wire.IsMachineID(f.Machine) {
-				return bad(`"machine" must be a machine ID`)
+				return badRequestf(`"machine" must be a machine ID`)
 			}
 		default:
-			return bad("unknown filter %.64q", k)
+			return badRequestf("unknown filter %.64q", k)
 		}
 		if err != nil || len(v) != 1 {
-			return bad("%s is malformed", k)
+			return badRequestf("%s is malformed", k)
 		}
 	}
 
 	left := f.Limit
-	f.Limit = min(left, auditGroup)
+	f.Limit = min(left, auditChunkSize)
 	doc, err := a.Store.Audit(c.ctx(), f)
 	if err != nil {
 		return err
 	}
 
-	return a.stream(c, wire.Audit{Schema: doc.Schema, Head: doc.Head, Entries: []wire.AuditEntry{}}, func(add func(any) error) error {
+	return a.streamArray(c, wire.Audit{Schema: doc.Schema, Head: doc.Head, Entries: []wire.AuditEntry{}}, func(add func(any) error) error {
 		for {
 			for _, e := range doc.Entries {
 				if e.Seq > doc.Head.Seq { // this entry is newer than the head already sent to the client
@@ -66,7 +66,7 @@ func (a *API) audit(c *call) error {
 				return nil
 			}
 
-			f.After, f.Limit = doc.Entries[len(doc.Entries)-1].Seq, min(left, auditGroup)
+			f.After, f.Limit = doc.Entries[len(doc.Entries)-1].Seq, min(left, auditChunkSize)
 			more, err := a.Store.Audit(c.ctx(), f)
 			if err != nil {
 				return err
@@ -76,6 +76,6 @@ func (a *API) audit(c *call) error {
 	})
 }
 
-func (a *API) auditHead(c *call) error {
-	return c.answerOr(a.Store.AuditHead(c.ctx()))
+func (a *API) getAuditHead(c *call) error {
+	return c.respondOrFail(a.Store.AuditHead(c.ctx()))
 }

@@ -30,18 +30,18 @@ func (p *pieces) Write(b []byte) (int, error) {
 // Many slow clients can read the audit log at the same time, so the plane must not hold a whole response in memory.
 func TestAuditLogIsSentInPieces(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	for i := range 2*auditGroup + 10 {
+	for i := range 2*auditChunkSize + 10 {
 		labels := &store.LabelChange{Set: map[string]string{"a": strconv.Itoa(i)}}
 		for k := range naming.MaxLabels - 1 {
 			labels.Set[strings.Repeat("k", 50)+strconv.Itoa(k)] = strings.Repeat("v", 50) + strconv.Itoa(i)
 		}
-		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Label: labels})
+		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.Requester{Actor: "person:owner", IsOwner: true}, At: w.clock.Now(), Label: labels})
 		must(t, err)
 	}
 
 	all, err := w.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
-	for _, limit := range []int{1, auditGroup - 1, auditGroup, auditGroup + 1, 2 * auditGroup, auditPageMax} {
+	for _, limit := range []int{1, auditChunkSize - 1, auditChunkSize, auditChunkSize + 1, 2 * auditChunkSize, maxAuditPageSize} {
 		r := httptest.NewRequest("GET", wire.PathAudit+"?limit="+strconv.Itoa(limit), nil)
 		r.Header.Set("Authorization", "Bearer "+w.creds["token:read"])
 		rec := &pieces{ResponseRecorder: httptest.NewRecorder()}

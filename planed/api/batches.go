@@ -13,41 +13,41 @@ import (
 )
 
 const (
-	// maxBatch is the highest value of a batch's size, its round and each field of its pacing.
-	maxBatch = 1_000_000
-	// batchesPage is the maximum number of batches in one answer.
-	batchesPage = 100
-	// supportBody is the maximum size of an OrderSupportRequest, in bytes.
-	supportBody = 64 * wire.MaxOrderSupportMachines
+	// maxBatchValue is the highest value of a batch's size, its round and each field of its pacing.
+	maxBatchValue = 1_000_000
+	// batchesPageSize is the maximum number of batches in one answer.
+	batchesPageSize = 100
+	// maxSupportBody is the maximum size of an OrderSupportRequest, in bytes.
+	maxSupportBody = 64 * wire.MaxOrderSupportMachines
 )
 
 func checkBatch(s *wire.BatchSubmission) error {
 	numbers := []int{s.Size, s.Round, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
 	switch {
 	case !wire.IsOrderID(s.ID):
-		return bad("%.64q is not a batch ID", s.ID)
+		return badRequestf("%.64q is not a batch ID", s.ID)
 	case s.Submitter != "" && wire.CheckName(s.Submitter) != nil:
-		return bad("submitter: %s", wire.ErrName)
-	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatch:
-		return bad(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatch)
+		return badRequestf("submitter: %s", wire.ErrName)
+	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatchValue:
+		return badRequestf(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatchValue)
 	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxOrdersPerRequest:
-		return bad(`"orders" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
+		return badRequestf(`"orders" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
 	}
 
 	if err := s.About.Check(); err != nil {
-		return bad(`"about": %s`, err)
+		return badRequestf(`"about": %s`, err)
 	}
 
 	return nil
 }
 
-// chargeEach charges the caller's quota for a request that makes n changes. admitAndRun has charged the first.
-func (a *API) chargeEach(c *call, n int) error {
-	return a.charge(n-1, accounts(c.with, c.who))
+// chargeChanges charges the caller's quota for a request that makes n changes. admitAndRun has charged the first.
+func (a *API) chargeChanges(c *call, n int) error {
+	return a.chargeQuota(n-1, changeAccounts(c.credentialDigest, c.principal))
 }
 
-// reportPolling sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
-func (a *API) reportPolling(c *call, machine string) {
+// setPollingHeader sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
+func (a *API) setPollingHeader(c *call, machine string) {
 	if c.r.Header.Get(wire.HeaderInteractive) == "" {
 		return
 	}
@@ -64,7 +64,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 
 	now := a.Now()
 	if s.About != nil && s.About.Release != nil && s.About.Release.SignedAt().After(now.Add(wire.MaxOrderClockAhead)) {
-		return bad("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.SignedAt()}, wire.Time{Time: now})
+		return badRequestf("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.SignedAt()}, wire.Time{Time: now})
 	}
 
 	for i := range s.Orders {
@@ -73,38 +73,38 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 		}
 	}
 
-	if err := a.chargeEach(c, len(s.Orders)); err != nil {
+	if err := a.chargeChanges(c, len(s.Orders)); err != nil {
 		return err
 	}
 
 	s.Interactive = c.r.Header.Get(wire.HeaderInteractive) != ""
-	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.by(), now)
+	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.requester(), now)
 	if errors.Is(err, order.ErrPacing) || errors.Is(err, order.ErrRound) {
-		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
+		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "see the batch with fleet order show " + s.ID + ", or choose another ID"}}
 	}
-	if errors.Is(err, order.ErrNotYours) && c.by().Limited {
+	if errors.Is(err, order.ErrNotYours) && c.requester().IsLimited {
 		return errLimited
 	}
 	if errors.Is(err, order.ErrNotYours) {
-		return &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error(),
-			Hint: "an owner of the plane can run: fleet person role " + c.who.Person + " operator"}}
+		return &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error(),
+			Hint: "an owner of the plane can run: fleet person role " + c.principal.Person + " operator"}}
 	}
 	if err != nil {
-		return noBatch(err, s.Submitter, s.ID)
+		return wrapBatchNotFound(err, s.Submitter, s.ID)
 	}
 
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
-			did[i].Err = refusedOrder(r.Err, s.Orders[i].Machine, s.Orders[i].ID)
-		case !r.Known:
+			did[i].Err = wrapOrderError(r.Err, s.Orders[i].Machine, s.Orders[i].ID)
+		case !r.AlreadyStored:
 			a.metrics.orders.submitted.Inc()
 		}
 	}
 
 	results, err := a.orderResults(c, did)
-	return c.answerOr(wire.BatchSubmitted{Results: results}, err)
+	return c.respondOrFail(wire.BatchSubmitted{Results: results}, err)
 }
 
 // orderResults converts the results of a request about several orders to their wire form.
@@ -124,34 +124,34 @@ func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult
 	results := make([]wire.OrderResult, len(did))
 	for i, r := range did {
 		if r.Err != nil {
-			_, detail := a.explain(r.Err)
+			_, detail := a.errorResponse(r.Err)
 			results[i].Error = &detail
 			continue
 		}
-		results[i] = wire.OrderResult{Order: &views[0], AlreadyKnown: r.Known}
+		results[i] = wire.OrderResult{Order: &views[0], AlreadyKnown: r.AlreadyStored}
 		views = views[1:]
 	}
 
 	return results, nil
 }
 
-// batches handles GET /v1/batches.
-func (a *API) batches(c *call) error {
-	f := store.BatchFilter{Limit: batchesPage, Now: a.Now()}
+// listBatches handles GET /v1/batches.
+func (a *API) listBatches(c *call) error {
+	f := store.BatchFilter{Limit: batchesPageSize, Now: a.Now()}
 	if err := bindQuery(c.r.URL.Query(), map[string]*string{"id": &f.ID}); err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 	if f.ID != "" && !wire.IsOrderID(f.ID) {
-		return bad("%.64q is not a batch ID", f.ID)
+		return badRequestf("%.64q is not a batch ID", f.ID)
 	}
-	all, err := a.Store.Batches(c.ctx(), f, c.by())
-	return c.answerOr(wire.Batches{Schema: wire.SchemaBatches, Batches: all}, err)
+	all, err := a.Store.Batches(c.ctx(), f, c.requester())
+	return c.respondOrFail(wire.Batches{Schema: wire.SchemaBatches, Batches: all}, err)
 }
 
 // lookUpBatches handles POST /v1/batch-lookup.
 func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 	if len(lookup.Batches) > wire.MaxBatchLookup {
-		return bad(`"batches" can have at most %d elements`, wire.MaxBatchLookup)
+		return badRequestf(`"batches" can have at most %d elements`, wire.MaxBatchLookup)
 	}
 
 	found := []wire.Batch{}
@@ -166,7 +166,7 @@ func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 			return err
 		}
 
-		b, err := a.Store.Batch(c.ctx(), name.Submitter, name.ID, c.by(), a.Now())
+		b, err := a.Store.Batch(c.ctx(), name.Submitter, name.ID, c.requester(), a.Now())
 		if err == nil {
 			found = append(found, b)
 		} else if !errors.Is(err, store.ErrNotFound) {
@@ -174,38 +174,38 @@ func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 		}
 	}
 
-	return c.answer(wire.Batches{Schema: wire.SchemaBatches, Batches: found})
+	return c.respond(wire.Batches{Schema: wire.SchemaBatches, Batches: found})
 }
 
 // batchPath returns the submitter and the batch ID from the path of the request.
 func (c *call) batchPath() (submitter, id string, err error) {
 	submitter, id = c.r.PathValue("submitter"), c.r.PathValue("id")
 	if err := wire.CheckName(submitter); err != nil {
-		return "", "", bad("submitter: %s", err)
+		return "", "", badRequestf("submitter: %s", err)
 	}
 	if !wire.IsOrderID(id) {
-		return "", "", bad("%.64q is not a batch ID", id)
+		return "", "", badRequestf("%.64q is not a batch ID", id)
 	}
 	return submitter, id, nil
 }
 
-// noBatch puts the batch's name into a "not found" error.
-func noBatch(err error, submitter, id string) error {
+// wrapBatchNotFound puts the batch's name into a "not found" error.
+func wrapBatchNotFound(err error, submitter, id string) error {
 	if !errors.Is(err, store.ErrNotFound) {
 		return err
 	}
-	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: submitter + " has no batch " + id}}
+	return &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: submitter + " has no batch " + id}}
 }
 
-// batch handles GET /v1/batches/{submitter}/{id}.
-func (a *API) batch(c *call) error {
+// getBatch handles GET /v1/batches/{submitter}/{id}.
+func (a *API) getBatch(c *call) error {
 	submitter, id, err := c.batchPath()
 	if err != nil {
 		return err
 	}
-	b, err := a.Store.Batch(c.ctx(), submitter, id, c.by(), a.Now())
+	b, err := a.Store.Batch(c.ctx(), submitter, id, c.requester(), a.Now())
 	b.Schema = wire.SchemaBatch
-	return c.answerOr(b, noBatch(err, submitter, id))
+	return c.respondOrFail(b, wrapBatchNotFound(err, submitter, id))
 }
 
 // cancelBatch handles POST /v1/batches/{submitter}/{id}/cancel.
@@ -214,20 +214,20 @@ func (a *API) cancelBatch(c *call) error {
 	if err != nil {
 		return err
 	}
-	did, err := a.Store.CancelBatch(c.ctx(), submitter, id, c.by(), a.Now())
-	return c.answerOr(did, noBatch(err, submitter, id))
+	did, err := a.Store.CancelBatch(c.ctx(), submitter, id, c.requester(), a.Now())
+	return c.respondOrFail(did, wrapBatchNotFound(err, submitter, id))
 }
 
 func checkStop(s wire.SealedStop) error {
 	switch {
 	case !wire.IsMachineID(s.Machine):
-		return bad("%.64q is not a machine ID", s.Machine)
+		return badRequestf("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.Order):
-		return bad("%.64q is not an order ID", s.Order)
+		return badRequestf("%.64q is not an order ID", s.Order)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
-		return bad(`"sealed" must be encrypted with age`)
+		return badRequestf(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedStop:
-		return bad("the encrypted stop request is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedStop)
+		return badRequestf("the encrypted stop request is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedStop)
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func checkStop(s wire.SealedStop) error {
 // stopOrders handles POST /v1/orders/stops. The machine decides whether it obeys a stop (R37).
 func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxOrdersPerRequest {
-		return bad(`"stops" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
+		return badRequestf(`"stops" must have 1 to %d elements`, wire.MaxOrdersPerRequest)
 	}
 
 	for _, stop := range s.Stops {
@@ -244,11 +244,11 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 		}
 	}
 
-	if err := a.chargeEach(c, len(s.Stops)); err != nil {
+	if err := a.chargeChanges(c, len(s.Stops)); err != nil {
 		return err
 	}
 
-	did, err := a.Store.StopOrders(c.ctx(), s.Stops, c.by(), a.Now())
+	did, err := a.Store.StopOrders(c.ctx(), s.Stops, c.requester(), a.Now())
 	if err != nil {
 		return err
 	}
@@ -256,31 +256,31 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
-			did[i].Err = noOrder(s.Stops[i].Machine, s.Stops[i].Order)
-		case r.Order.WithMachine():
+			did[i].Err = errNoOrder(s.Stops[i].Machine, s.Stops[i].Order)
+		case r.Order.IsHeldByMachine():
 			a.metrics.orders.stops.Inc()
 		}
 	}
 
 	results, err := a.orderResults(c, did)
-	return c.answerOr(wire.StopsSubmitted{Results: results}, err)
+	return c.respondOrFail(wire.StopsSubmitted{Results: results}, err)
 }
 
-// orderSupport handles POST /v1/orders/support.
-func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
+// getOrderSupport handles POST /v1/orders/support.
+func (a *API) getOrderSupport(c *call, req wire.OrderSupportRequest) error {
 	if len(req.Machines) > wire.MaxOrderSupportMachines {
-		return bad(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
+		return badRequestf(`"machines" can have at most %d elements`, wire.MaxOrderSupportMachines)
 	}
 
 	for _, id := range req.Machines {
 		if !wire.IsMachineID(id) {
-			return bad("%.64q is not a machine ID", id)
+			return badRequestf("%.64q is not a machine ID", id)
 		}
 	}
 
 	lacking := map[string][]string{}
 	out := wire.OrderSupport{UTCOffsets: map[string][]string{}}
-	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
+	for part := range slices.Chunk(req.Machines, ordersPageSize) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
 			return err
@@ -305,5 +305,5 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 		}
 	}
 
-	return c.answer(out)
+	return c.respond(out)
 }

@@ -139,7 +139,7 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 func TestEachOrderOfBatchCostsQuota(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	sub := w.batchFor("up", slices.Repeat([]string{wire.NewMachineID()}, wire.MaxOrdersPerRequest)...)
-	for range quotaLeast / wire.MaxOrdersPerRequest {
+	for range minQuota / wire.MaxOrdersPerRequest {
 		answer[wire.BatchSubmitted](w, "member", "POST", wire.PathBatches, sub)
 	}
 	if code := w.as("member", "POST", wire.PathBatches, sub, nil); code != http.StatusTooManyRequests {

@@ -10,18 +10,18 @@ const (
 	machineClass callerClass = iota
 	publicClass              // logins, and other requests without a credential
 	personClass
-	callerClasses
+	numCallerClasses
 )
 
 func (a *API) classOf(rt *Route, c *call) callerClass {
-	switch rt.Who {
+	switch rt.Caller {
 	case Machine:
 		return machineClass
 	// These routes need no gate token. However, a caller with neither a valid gate token nor a client certificate
 	// goes to publicClass, so that such callers cannot fill machineClass.
-	case Sleeper:
-		if a.Gate != nil && verified(c.r.TLS) == nil {
-			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
+	case UngatedMachine:
+		if a.Gate != nil && verifiedClientCert(c.r.TLS) == nil {
+			if _, ok := a.Gate.Verify(c.r.Header.Get(wire.HeaderGate)); !ok {
 				return publicClass
 			}
 		}
@@ -33,9 +33,9 @@ func (a *API) classOf(rt *Route, c *call) callerClass {
 	return personClass
 }
 
-// width returns the limit on concurrent requests for a class. Machines get half of MaxConcurrent, so that they
+// concurrencyLimit returns the limit on concurrent requests for a class. Machines get half of MaxConcurrent, so that they
 // cannot fill the store's write queue.
-func (a *API) width(class callerClass) int64 {
+func (a *API) concurrencyLimit(class callerClass) int64 {
 	if class == machineClass {
 		return int64(a.MaxConcurrent+1) / 2
 	}
@@ -47,11 +47,11 @@ func (a *API) width(class callerClass) int64 {
 // excludes failures that a client can cause by disconnecting or sending slowly.
 func isLostCheckIn(rt *Route, c *call, err error) bool {
 	isCheckIn := rt.Path == wire.PathCheckIn || rt.Path == wire.PathCertificate
-	return isCheckIn && (c.machine || err == errCutOff) && c.ctx().Err() == nil
+	return isCheckIn && (c.isMachineClass || err == errCutOff) && c.ctx().Err() == nil
 }
 
-// ShedConnection records that the plane has closed a machine's connection because of overload.
-func (a *API) ShedConnection() {
-	a.metrics.shed.Inc()
-	a.Refused()
+// RecordShedConnection records that the plane has closed a machine's connection because of overload.
+func (a *API) RecordShedConnection() {
+	a.metrics.requestsShed.Inc()
+	a.OnCheckInShed()
 }

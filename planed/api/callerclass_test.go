@@ -10,7 +10,7 @@ import (
 )
 
 func TestUnauthenticatedCallersDoNotCountAsRefusedMachines(t *testing.T) { // R19
-	a, rt := &API{}, &Route{Path: wire.PathCertificate, Who: Sleeper}
+	a, rt := &API{}, &Route{Path: wire.PathCertificate, Caller: UngatedMachine}
 	ctx, hangUp := context.WithCancel(t.Context())
 	c := &call{r: httptest.NewRequestWithContext(ctx, "POST", rt.Path, nil)}
 	open := a.classOf(rt, c)
@@ -18,14 +18,14 @@ func TestUnauthenticatedCallersDoNotCountAsRefusedMachines(t *testing.T) { // R1
 	if gated := a.classOf(rt, c); open != machineClass || gated != publicClass {
 		t.Errorf("a request without a gate token has class %d on an open plane, and %d on a gated one", open, gated)
 	}
-	if isLostCheckIn(rt, c, errShed) {
+	if isLostCheckIn(rt, c, errOverloaded) {
 		t.Error("an abandoned body counts")
 	}
 
-	if c.machine = true; !isLostCheckIn(rt, c, errShed) {
+	if c.isMachineClass = true; !isLostCheckIn(rt, c, errOverloaded) {
 		t.Error("a full class does not count")
 	}
-	if hangUp(); isLostCheckIn(rt, c, errShed) {
+	if hangUp(); isLostCheckIn(rt, c, errOverloaded) {
 		t.Error("a caller that hung up counts")
 	}
 }

@@ -16,9 +16,9 @@ import (
 
 // Authority issues and reads machine certificates.
 type Authority interface {
-	Machine(r ca.Request, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error)
-	Identify(c *x509.Certificate, now time.Time) (machine string, err error)
-	Bundle() ([]byte, error)
+	IssueMachineCert(r ca.CertRequest, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error)
+	MachineID(c *x509.Certificate, now time.Time) (machine string, err error)
+	TrustBundle() ([]byte, error)
 }
 
 // Default and limits for how long a machine certificate is valid.
@@ -29,15 +29,15 @@ const (
 )
 
 var (
-	errNoMTLS = &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict,
+	errNoMTLS = &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict,
 		Message: "mutual TLS is not enabled on this plane", Hint: "start it with planed serve --mtls-listen ADDR"}}
-	errNoBundle = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "this plane has no certificate authority"}}
+	errNoBundle = &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "this plane has no certificate authority"}}
 )
 
-// certify handles POST /v1/credential/certificate (R27). It needs no gate token, so a machine can reconnect even if
+// issueCertificate handles POST /v1/credential/certificate (R27). It needs no gate token, so a machine can reconnect even if
 // its certificate expired and the gate token was rotated while it was offline. The store records the key before
 // the plane issues the certificate, so the machine can repeat the request if the answer is lost.
-func (a *API) certify(c *call) error {
+func (a *API) issueCertificate(c *call) error {
 	if a.MTLSURL == "" {
 		return errNoMTLS
 	}
@@ -49,7 +49,7 @@ func (a *API) certify(c *call) error {
 
 	asked, err := ca.ParseRequest(req.CSR)
 	if err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 
 	id, bearer := machineBearer(c.r)
@@ -59,8 +59,8 @@ func (a *API) certify(c *call) error {
 	}
 
 	var presented secret.Digest
-	if cert := verified(c.r.TLS); cert != nil {
-		holder, err := a.Certificates.Identify(cert, a.Now())
+	if cert := verifiedClientCert(c.r.TLS); cert != nil {
+		holder, err := a.MachineCA.MachineID(cert, a.Now())
 		if err != nil || holder != id {
 			id, bearer = "", secret.Digest{}
 		} else {
@@ -70,61 +70,61 @@ func (a *API) certify(c *call) error {
 
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLifetime).Truncate(time.Second)
-	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), Certification: machine.Certification{
-		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.MTLSUnreachable, Switch: toBearer}})
+	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), CertRequest: machine.CertRequest{
+		Bearer: bearer, PresentedKey: presented, NewKey: secret.Digest(asked.KeyDigest), ExpiresAt: until, At: now, MTLSUnreachable: req.MTLSUnreachable, Switch: toBearer}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
 
 	if did.Validity == machinecred.Next {
-		a.metrics.confirmed.Inc()
+		a.metrics.rotationsConfirmed.Inc()
 	}
 
-	if err := a.verdict(c, did.Validity, id); err != nil {
+	if err := a.checkValidity(c, did.Validity, id); err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
 
-	chain, leaf, err := a.Certificates.Machine(asked, id, now, until)
+	chain, leaf, err := a.MachineCA.IssueMachineCert(asked, id, now, until)
 	if err != nil {
 		return err
 	}
 
 	a.metrics.certificates.issued.Inc()
-	return c.answer(wire.CertificateAnswer{Machine: id, Generation: did.Generation, Chain: chain, URL: a.MTLSURL,
-		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), SwitchRequestedAt: did.SwitchAsked})
+	return c.respond(wire.CertificateAnswer{Machine: id, Generation: did.Generation, Chain: chain, URL: a.MTLSURL,
+		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), SwitchRequestedAt: did.SwitchRequestedAt})
 }
 
 // verifySwitch checks that the key of the request signed the switch, which can be nil.
-func verifySwitch(s *wire.BearerSwitch, key ca.Request, id string) (*machine.Switch, error) {
+func verifySwitch(s *wire.BearerSwitch, key ca.CertRequest, id string) (*machine.BearerSwitch, error) {
 	if s == nil {
 		return nil, nil
 	}
-	next, err := digest("switch.digest", s.Digest)
+	next, err := parseDigest("switch.digest", s.Digest)
 	if err != nil {
 		return nil, err
 	}
-	if !ecdsa.VerifyASN1(key.Public, s.HashToSign(id), s.Signature) {
-		return nil, bad("the switch is not signed by the key of the certificate request")
+	if !ecdsa.VerifyASN1(key.PublicKey, s.HashToSign(id), s.Signature) {
+		return nil, badRequestf("the switch is not signed by the key of the certificate request")
 	}
-	return &machine.Switch{RequestedAt: s.RequestedAt, Generation: s.Generation, Digest: next}, nil
+	return &machine.BearerSwitch{RequestedAt: s.RequestedAt, Generation: s.Generation, Digest: next}, nil
 }
 
-// trustBundle handles GET /v1/spiffe/bundle.
-func (a *API) trustBundle(c *call) error {
-	if a.Certificates == nil {
+// getTrustBundle handles GET /v1/spiffe/bundle.
+func (a *API) getTrustBundle(c *call) error {
+	if a.MachineCA == nil {
 		return errNoBundle
 	}
 
-	b, err := a.Certificates.Bundle()
+	b, err := a.MachineCA.TrustBundle()
 	if err != nil {
 		return err
 	}
 
 	h := c.w.Header()
-	h["Content-Type"] = jsonType
-	h["Cache-Control"] = noStore
+	h["Content-Type"] = jsonContentType
+	h["Cache-Control"] = noStoreHeader
 	c.w.Write(b)
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-var authority = sync.OnceValues(func() (*ca.Server, error) {
+var authority = sync.OnceValues(func() (*ca.Authority, error) {
 	rootKey, err := ca.NewKey()
 	if err != nil {
 		return nil, err
@@ -36,10 +36,10 @@ var authority = sync.OnceValues(func() (*ca.Server, error) {
 	}
 
 	inter, err := ca.NewIntermediate(root, rootKey, key, now)
-	return &ca.Server{Root: root, Intermediate: inter, Key: key, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}, err
+	return &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: key, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}, err
 })
 
-func anAuthority(t testing.TB) *ca.Server {
+func anAuthority(t testing.TB) *ca.Authority {
 	t.Helper()
 	a, err := authority()
 	if err != nil {
@@ -127,7 +127,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 
 	row, err := w.store.Machine(t.Context(), w.id)
-	if err != nil || !row.Credential.Keys.Next.IsZero() || row.Credential.Keys.Mtls {
+	if err != nil || !row.Credential.Keys.Next.IsZero() || row.Credential.Keys.Enabled {
 		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.Keys, err)
 	}
 
@@ -149,27 +149,27 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 
 func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	by := machine.By{Actor: "person:owner", Person: "owner", Owner: true}
+	by := machine.Requester{Actor: "person:owner", Person: "owner", IsOwner: true}
 	if _, err := w.store.Edit(t.Context(), w.id, store.Change{
-		By:  by,
-		At:  w.clock.Now(),
-		Ask: &machine.Request{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
+		By:      by,
+		At:      w.clock.Now(),
+		Request: &machine.Request{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
 	}); err != nil {
 		t.Fatal(err)
 	}
 
 	key := [32]byte{1}
 	if did, err := w.store.Certify(t.Context(), store.Certification{
-		Machine:       w.id,
-		Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
+		Machine:     w.id,
+		CertRequest: machine.CertRequest{Bearer: w.key.Digest(), NewKey: key, ExpiresAt: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
 	}); err != nil || did.Validity != machinecred.Current {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
 
 	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
 		Machine: w.id,
-		CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
-			Mark: wire.CheckHeader{Instance: "a", Seq: 1}},
+		CheckIn: machine.CheckIn{Presented: machine.PresentedCredential{Digest: key, IsKey: true}, At: w.clock.Now(),
+			Header: wire.CheckHeader{Instance: "a", Seq: 1}},
 		Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
 	}); err != nil || did.Validity != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)

@@ -21,30 +21,30 @@ import (
 // machineBearer parses a machine's bearer token and returns the machine ID and the secret's digest. It returns
 // a digest even for a malformed token, so that the token is refused exactly like a wrong secret (R22).
 func machineBearer(r *http.Request) (id string, presented secret.Digest) {
-	token, _ := bearer(r)
+	token, _ := bearerToken(r)
 	id, s, _ := strings.Cut(token.Reveal(), ".")
 	return id, secret.FromString(s).Digest()
 }
 
-// caller identifies the machine that sent the request. If the connection was opened
+// identifyMachine identifies the machine that sent the request. If the connection was opened
 // with a certificate, only the certificate identifies the machine, and headers are
 // ignored (R27). If that certificate does not belong to a machine, the caller is
 // unknown. On other connections, the bearer secret identifies the machine.
-func (a *API) caller(r *http.Request) (id string, by machine.Proof) {
-	if c := verified(r.TLS); c != nil {
-		if id, err := a.Certificates.Identify(c, a.Now()); err == nil {
-			return id, machine.Proof{Digest: secret.Digest(ca.KeyDigest(c)), Key: true}
+func (a *API) identifyMachine(r *http.Request) (id string, by machine.PresentedCredential) {
+	if c := verifiedClientCert(r.TLS); c != nil {
+		if id, err := a.MachineCA.MachineID(c, a.Now()); err == nil {
+			return id, machine.PresentedCredential{Digest: secret.Digest(ca.KeyDigest(c)), IsKey: true}
 		}
-		return "", machine.Proof{Key: true}
+		return "", machine.PresentedCredential{IsKey: true}
 	}
 	id, presented := machineBearer(r)
 	return id, machine.Bearer(presented)
 }
 
-// verified returns the client certificate of the connection, or nil. Only the
+// verifiedClientCert returns the client certificate of the connection, or nil. Only the
 // listener for mutual TLS requests client certificates. It verifies them against
 // the plane's own roots.
-func verified(s *tls.ConnectionState) *x509.Certificate {
+func verifiedClientCert(s *tls.ConnectionState) *x509.Certificate {
 	if s == nil || len(s.VerifiedChains) == 0 {
 		return nil
 	}
@@ -59,13 +59,13 @@ func (a *API) handleCheckIn(c *call) error {
 		return err
 	}
 
-	id, by := a.caller(c.r)
+	id, by := a.identifyMachine(c.r)
 	now := a.Now()
 	checkIn.Presented, checkIn.At = by, now
-	checkIn.Given, checkIn.OwnURL = newMark(), a.ownURL
-	checkIn.Gate, checkIn.Retiring = c.gate.Version, c.gate.Retiring
-	checkIn.Wanted.URL, checkIn.RollingBack.URL = a.now(wire.MaterialURL).Counted()
-	checkIn.Wanted.Trust, checkIn.RollingBack.Trust = a.now(wire.MaterialTrust).Counted()
+	checkIn.NextMark, checkIn.IsOwnURL = newEchoMark(), a.isOwnURLFunc
+	checkIn.GateVersion, checkIn.GateRetiring = c.gateUse.Version, c.gateUse.Retiring
+	checkIn.TargetVersions.URL, checkIn.RollingBack.URL = a.signedState(wire.MaterialURL).CheckInVersions()
+	checkIn.TargetVersions.Trust, checkIn.RollingBack.Trust = a.signedState(wire.MaterialTrust).CheckInVersions()
 
 	did, err := a.Store.CheckIn(c.ctx(), store.CheckIn{
 		Machine: id, MinInterval: a.Policy.MinInterval(), CheckIn: checkIn,
@@ -92,50 +92,50 @@ func (a *API) handleCheckIn(c *call) error {
 	switch did.Validity {
 	case machinecred.Current:
 	case machinecred.Next:
-		a.metrics.confirmed.Inc()
+		a.metrics.rotationsConfirmed.Inc()
 	default:
-		return a.verdict(c, did.Validity, id)
+		return a.checkValidity(c, did.Validity, id)
 	}
 
-	a.metrics.skewed(checkIn.Mark.Clock, now)
-	c.giveReceipt()
+	a.metrics.observeClockSkew(checkIn.Header.Clock, now)
+	c.setReceiptHeader()
 
-	did.Orders = did.Orders && a.announcesOrder(c.ctx(), id, now)
-	interval := a.Policy.Current()
+	did.HasOrders = did.HasOrders && a.shouldAnnounceOrder(c.ctx(), id, now)
+	interval := a.Policy.CurrentInterval()
 	if did.Interval != 0 {
-		interval = max(interval, a.ownInterval(did.Interval, by))
-		a.NextCheckIn(c.ctx(), interval)
+		interval = max(interval, a.clampOwnInterval(did.Interval, by))
+		a.OnOwnInterval(c.ctx(), interval)
 	}
 
-	if checkIn.Short && !a.hasNews(c, &did) {
+	if checkIn.IsShort && !a.needsFullAnswer(c, &did) {
 		pace := wire.ShortIntervalFields(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
-		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.GivenMark(), PlaneTime: now, IntervalFields: pace})
+		writeShortAnswer(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.NextMarkBytes(), PlaneTime: now, IntervalFields: pace})
 		return nil
 	}
 
-	b := append(c.made[:0], `{"machine":"`...)
+	b := append(c.answerBuf[:0], `{"machine":"`...)
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
 	b = strconv.AppendInt(b, did.Generation, 10)
-	b = appendPace(b, a.Policy, interval)
+	b = appendIntervals(b, a.Policy, interval)
 	b = append(b, `,"mark":"`...)
-	b = append(b, checkIn.GivenMark()...)
+	b = append(b, checkIn.NextMarkBytes()...)
 	b = append(b, `","plane_time":"`...)
 	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
 
 	b = append(b, '"')
-	if did.Asked != (machine.Asked{}) {
-		b = appendAsked(b, did.Asked, did.Toward)
+	if did.Asked != (machine.PendingRequests{}) {
+		b = appendPendingRequests(b, did.Asked, did.TargetKind)
 	}
 
-	b = a.appendWants(b, c.gate.Version, did.Versions)
-	if did.Orders {
+	b = a.appendWantedVersions(b, c.gateUse.Version, did.Versions)
+	if did.HasOrders {
 		b = append(b, `,"orders_waiting":true`...)
 	}
-	if did.Forgot {
+	if did.DiskForgot {
 		b = append(b, `,"disk_forgot":true`...)
 	}
-	if checkIn.Mark.SupportsShort {
+	if checkIn.Header.SupportsShort {
 		b = append(b, `,"short":true`...)
 	}
 
@@ -143,24 +143,24 @@ func (a *API) handleCheckIn(c *call) error {
 	// Do not set Content-Length: net/http adds it to a short answer itself, which
 	// is faster.
 	h := c.w.Header()
-	h["Content-Type"] = jsonType
+	h["Content-Type"] = jsonContentType
 	h.Set("Date", now.UTC().Format(http.TimeFormat))
 	c.w.Write(b)
-	c.made = b
+	c.answerBuf = b
 	return nil
 }
 
-// ownInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
-func (a *API) ownInterval(own machine.OwnInterval, by machine.Proof) time.Duration {
-	if by.Key {
+// clampOwnInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
+func (a *API) clampOwnInterval(own machine.OwnInterval, by machine.PresentedCredential) time.Duration {
+	if by.IsKey {
 		return min(own.Duration(), a.CertificateLifetime/4)
 	}
 	return own.Duration()
 }
 
-// verdict is like validityError, for the requests with which a rejected machine tries to return. It records an outdated
+// checkValidity is like validityError, for the requests with which a rejected machine tries to return. It records an outdated
 // credential. If that fails, the machine's next request repeats it.
-func (a *API) verdict(c *call, s machinecred.Validity, id string) error {
+func (a *API) checkValidity(c *call, s machinecred.Validity, id string) error {
 	if s == machinecred.Behind || s == machinecred.Barred {
 		a.Store.NoteBehind(c.ctx(), id, a.Policy, a.Now())
 	}
@@ -172,37 +172,37 @@ func readCheckIn(c *call) (machine.CheckIn, error) {
 	marks := c.r.Header[wire.HeaderCheckIn]
 	if len(marks) == 0 {
 		if short, err := wire.ParseShortCheck(c.body); err == nil {
-			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.BodyDigest), Short: true}, nil
+			return machine.CheckIn{Header: short.Header, BodyDigest: machine.DigestOfShort(short.BodyDigest), IsShort: true}, nil
 		}
 	}
 
 	if len(marks) != 1 {
-		return machine.CheckIn{}, bad("the request must have exactly one %s header", wire.HeaderCheckIn)
+		return machine.CheckIn{}, badRequestf("the request must have exactly one %s header", wire.HeaderCheckIn)
 	}
 
 	mark, err := wire.ParseCheckHeader(marks[0])
 	if err != nil {
-		return machine.CheckIn{}, bad("%s", err)
+		return machine.CheckIn{}, badRequestf("%s", err)
 	}
 
-	return machine.CheckIn{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
+	return machine.CheckIn{Header: mark, BodyDigest: machine.DigestBody(c.body)}, nil
 }
 
-// hasNews reports whether the answer to a check-in has anything that a wire.ShortAnswer cannot hold.
-func (a *API) hasNews(c *call, did *store.CheckInResult) bool {
-	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Versions)) > 0
+// needsFullAnswer reports whether the answer to a check-in has anything that a wire.ShortAnswer cannot hold.
+func (a *API) needsFullAnswer(c *call, did *store.CheckInResult) bool {
+	return did.HasOrders || did.DiskForgot || did.Asked != (machine.PendingRequests{}) || len(a.appendWantedVersions(c.answerBuf[:0], c.gateUse.Version, did.Versions)) > 0
 }
 
-func answerShort(c *call, answer wire.ShortAnswer) {
-	c.made = answer.Append(c.made[:0])
+func writeShortAnswer(c *call, answer wire.ShortAnswer) {
+	c.answerBuf = answer.Append(c.answerBuf[:0])
 	h := c.w.Header()
-	h[wire.HeaderCheckIn] = []string{string(c.made)}
+	h[wire.HeaderCheckIn] = []string{string(c.answerBuf)}
 	h["Date"] = nil // net/http then sends none
 	c.w.WriteHeader(http.StatusNoContent)
 }
 
-// appendWants adds the versions of material that the machine should fetch.
-func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byte {
+// appendWantedVersions adds the versions of material that the machine should fetch.
+func (a *API) appendWantedVersions(b []byte, gate int64, versions machine.MaterialVersions) []byte {
 	next := `,"want":{"`
 	add := func(kind string, version int64, ok bool) {
 		if ok {
@@ -213,13 +213,13 @@ func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byt
 	}
 
 	if a.Gate != nil {
-		v, ok := a.Gate.Want(gate)
+		v, ok := a.Gate.VersionToFetch(gate)
 		add(wire.MaterialGate, v, ok)
 	}
 
-	v, ok := a.now(wire.MaterialURL).Want(versions.URL)
+	v, ok := a.signedState(wire.MaterialURL).VersionToFetch(versions.URL)
 	add(wire.MaterialURL, v, ok)
-	v, ok = a.now(wire.MaterialTrust).Want(versions.Trust)
+	v, ok = a.signedState(wire.MaterialTrust).VersionToFetch(versions.Trust)
 	add(wire.MaterialTrust, v, ok)
 	if next == `,"` {
 		b = append(b, '}')
@@ -228,8 +228,8 @@ func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byt
 	return b
 }
 
-// appendPace adds the fields that tell the machine when to check in next.
-func appendPace(b []byte, p machine.Policy, interval time.Duration) []byte {
+// appendIntervals adds the fields that tell the machine when to check in next.
+func appendIntervals(b []byte, p machine.Policy, interval time.Duration) []byte {
 	b = append(b, `,"interval_s":`...)
 	b = appendSeconds(b, interval)
 	b = append(b, `,"min_gap_s":`...)
@@ -245,8 +245,8 @@ func appendSeconds(b []byte, d time.Duration) []byte {
 	return strconv.AppendFloat(b, d.Seconds(), 'f', -1, 64)
 }
 
-// newMark returns 16 random characters of a-z and 2-7.
-func newMark() (m [16]byte) {
+// newEchoMark returns 16 random characters of a-z and 2-7.
+func newEchoMark() (m [16]byte) {
 	const alphabet = "abcdefghijklmnopqrstuvwxyz234567"
 	// The mark is not a secret. It only has to differ from other marks.
 	for half := range 2 {
@@ -257,7 +257,7 @@ func newMark() (m [16]byte) {
 	return m
 }
 
-func appendAsked(b []byte, asked machine.Asked, toward machinecred.Kind) []byte {
+func appendPendingRequests(b []byte, asked machine.PendingRequests, toward machinecred.Kind) []byte {
 	b = append(b, `,"requests":{`...)
 	sep := ""
 	for _, q := range []struct {
@@ -290,8 +290,8 @@ func appendAsked(b []byte, asked machine.Asked, toward machinecred.Kind) []byte 
 	return append(b, '}')
 }
 
-// rotate handles POST /v1/credential/rotate (R20).
-func (a *API) rotate(c *call) error {
+// rotateCredential handles POST /v1/credential/rotate (R20).
+func (a *API) rotateCredential(c *call) error {
 	var req wire.RotateRequest
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
@@ -299,47 +299,47 @@ func (a *API) rotate(c *call) error {
 
 	digest, err := secret.ParseDigest(req.Digest)
 	if err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 
-	join, err := joining(req.Join)
+	join, err := parseJoining(req.Join)
 	if err != nil {
 		return err
 	}
 
-	id, by := a.caller(c.r)
+	id, by := a.identifyMachine(c.r)
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
 		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
 	})
 	if did.Validity == machinecred.Next {
-		a.metrics.confirmed.Inc()
+		a.metrics.rotationsConfirmed.Inc()
 	}
 	if did.Staged {
-		a.metrics.staged.Inc()
+		a.metrics.rotationsStaged.Inc()
 	}
 	if err != nil {
 		return err
 	}
 
-	a.usedBy(c, id, did.Validity)
+	a.attributeRetiringUse(c, id, did.Validity)
 	if err := validityError(did.Validity, id); err != nil {
 		return err
 	}
 
-	return c.answer(wire.RotateAnswer{Machine: id, Generation: req.Generation, Joined: did.Joined})
+	return c.respond(wire.RotateAnswer{Machine: id, Generation: req.Generation, Joined: did.Joined})
 }
 
-// joining checks RotateRequest.Join, which can be nil.
-func joining(j *wire.Joining) (*machine.Joining, error) {
+// parseJoining checks RotateRequest.Join, which can be nil.
+func parseJoining(j *wire.Joining) (*machine.JoinRequest, error) {
 	if j == nil {
 		return nil, nil
 	}
-	installation, err := digest("join.installation_digest", j.InstallationDigest)
+	installation, err := parseDigest("join.installation_digest", j.InstallationDigest)
 	if err != nil {
 		return nil, err
 	}
 	if len(j.SealedAudienceKey) > wire.MaxSealedAudienceKey {
-		return nil, bad("join.sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
+		return nil, badRequestf("join.sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
 	}
-	return &machine.Joining{Installation: installation, SealedAudienceKey: j.SealedAudienceKey}, nil
+	return &machine.JoinRequest{Installation: installation, SealedAudienceKey: j.SealedAudienceKey}, nil
 }

@@ -59,7 +59,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	_, g, old, _ := twoTokens(b)
 	a := &API{Config: Config{Gate: g}}
 	s := secret.New("fm_")
-	row := machinecred.Make(s.Digest())
+	row := machinecred.NewRow(s.Digest())
 	req := httptest.NewRequest("POST", wire.PathCheckIn, nil)
 	req.Header.Set("Authorization", "Bearer "+wire.NewMachineID()+"."+s.Reveal())
 	req.Header.Set(wire.HeaderGate, old)
@@ -67,11 +67,11 @@ func BenchmarkAuthenticate(b *testing.B) {
 	c := &call{r: req}
 	b.ReportAllocs()
 	for b.Loop() {
-		if passed, _ := a.pass(&Route{Path: wire.PathCheckIn}, c); !passed {
+		if passed, _ := a.passesGate(&Route{Path: wire.PathCheckIn}, c); !passed {
 			b.Fatal("the gate is closed")
 		}
 		_, presented := machineBearer(c.r)
-		if row.Judge(presented) != machinecred.Current {
+		if row.Classify(presented) != machinecred.Current {
 			b.Fatal("the credential is refused")
 		}
 	}
@@ -79,7 +79,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 
 // leaveOrders submits one order for the machine with this ID, and one for each of n-1 new machines.
 func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
-	by, now := machine.By{Actor: "person:dana", Person: "dana"}, time.Now()
+	by, now := machine.Requester{Actor: "person:dana", Person: "dana"}, time.Now()
 	var wg sync.WaitGroup
 	for first := range 256 { // submit in parallel, so that the store commits many changes together
 		wg.Go(func() {
@@ -128,7 +128,7 @@ func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int,
 	h := a.Handler()
 	s := secret.New("fm_")
 	did, err := st.Admit(context.Background(), machine.Admission{
-		By:           machine.By{Person: "dana"},
+		By:           machine.Requester{Person: "dana"},
 		Installation: secret.New("").Digest(),
 		Credential:   s.Digest(),
 	}, time.Now())

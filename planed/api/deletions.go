@@ -8,20 +8,20 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// removeMany handles POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
+// deleteMachines handles POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
 // The deletions run concurrently, so that the store commits them together.
-func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
+func (a *API) deleteMachines(c *call, req wire.DeletionsRequest) error {
 	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {
-		return bad("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
+		return badRequestf("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
 	}
 
 	unpaid := max(0, len(req.Machines)-requestCost(c.body))
-	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
-		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
+	if wait := a.quota.charge(unpaid, a.Store.CountMachines(), changeAccounts(c.credentialDigest, c.principal)); wait > 0 {
+		return &rateLimitError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
 
 	// Run only one bulk deletion at a time, to leave room for check-ins in the store's queue.
-	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})
+	leave, err := a.concurrency.acquire(c.ctx(), []accountLimit{{wire.PathDeletions, 1}})
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	var group sync.WaitGroup
 	for i, id := range req.Machines {
 		group.Go(func() {
-			if r, err := a.Store.Edit(c.ctx(), id, store.Change{By: c.by(), At: a.Now(), Delete: true}); err == nil {
+			if r, err := a.Store.Edit(c.ctx(), id, store.Change{By: c.requester(), At: a.Now(), Delete: true}); err == nil {
 				deleted[i] = wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}}
 			}
 		})
@@ -38,5 +38,5 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 
 	group.Wait()
 	leave() // release the slot first, because the client may read the answer slowly
-	return c.answer(wire.Deletions{Deleted: slices.DeleteFunc(deleted, func(d wire.DeleteAnswer) bool { return d.Machine == "" })})
+	return c.respond(wire.Deletions{Deleted: slices.DeleteFunc(deleted, func(d wire.DeleteAnswer) bool { return d.Machine == "" })})
 }

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func digest(field, s string) (secret.Digest, error) {
+func parseDigest(field, s string) (secret.Digest, error) {
 	d, err := secret.ParseDigest(s)
 	if err != nil || d.IsZero() || d == (secret.Text{}).Digest() { // R24
-		return d, bad("%s must be 64 hexadecimal digits, and not the digest of an empty value", field)
+		return d, badRequestf("%s must be 64 hexadecimal digits, and not the digest of an empty value", field)
 	}
 	return d, nil
 }
@@ -28,32 +28,32 @@ func (a *API) enroll(c *call) error {
 		return err
 	}
 	if len(req.SealedAudienceKey) > wire.MaxSealedAudienceKey {
-		return bad("sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
+		return badRequestf("sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
 	}
 
 	now := a.Now()
-	r := enroll.Request{Report: enroll.Report(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.RequestLifetime),
-		From: a.failures.Network(c.r.RemoteAddr)}
+	r := enroll.Request{Report: enroll.SanitizeReport(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.RequestLifetime),
+		From: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 
 	var err error
-	if r.Installation, err = digest("installation_digest", req.InstallationDigest); err != nil {
+	if r.Installation, err = parseDigest("installation_digest", req.InstallationDigest); err != nil {
 		return err
 	}
 
-	if r.Credential, err = digest("credential_digest", req.CredentialDigest); err != nil {
+	if r.Credential, err = parseDigest("credential_digest", req.CredentialDigest); err != nil {
 		return err
 	}
-	if r.Poll, err = digest("poll_digest", req.PollDigest); err != nil {
+	if r.Poll, err = parseDigest("poll_digest", req.PollDigest); err != nil {
 		return err
 	}
 	if r.Poll == r.Credential {
-		return bad("poll_digest must differ from credential_digest")
+		return badRequestf("poll_digest must differ from credential_digest")
 	}
 
 	code := ""
 	for range 4 { // try again if the code is taken, which is very unlikely among 2^40 codes
 		code = enroll.NewCode()
-		d, _, _ := enroll.Digest(code)
+		d, _, _ := enroll.DigestCode(code)
 		if err = a.Store.Enroll(c.ctx(), d, r); !errors.Is(err, store.ErrExists) {
 			break
 		}
@@ -62,14 +62,14 @@ func (a *API) enroll(c *call) error {
 		return err
 	}
 
-	return c.answer(wire.EnrollAnswer{Code: wire.FormatCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
+	return c.respond(wire.EnrollAnswer{Code: wire.FormatCode(code), URL: a.currentURL() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollS: enroll.PollInterval.Seconds()})
 }
 
-// poll handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
+// pollEnrollment handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
 // used or unknown.
-func (a *API) poll(c *call) error {
-	token, ok := bearer(c.r)
+func (a *API) pollEnrollment(c *call) error {
+	token, ok := bearerToken(c.r)
 	if !ok {
 		return errUnauthorized
 	}
@@ -81,48 +81,48 @@ func (a *API) poll(c *call) error {
 	case err != nil:
 		return err
 	case p.Machine == "":
-		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
 	}
 
-	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,
 		SealedSigner: p.SealedSigner})
 }
 
 // errNoCode is the answer to any code that matches no waiting machine.
-var errNoCode = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: store.ErrNoCode.Error(),
+var errNoCode = &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: store.ErrNoCode.Error(),
 	Hint: "compare your code with the one that the machine shows; a code can be used once and expires after ten minutes"}}
 
-// codeError converts an error from looking up an enrollment code to an HTTP response.
-func codeError(err error) error {
-	var blocked *store.BlockedError
-	var living *store.LivingError
+// enrollCodeError converts an error from looking up an enrollment code to an HTTP response.
+func enrollCodeError(err error) error {
+	var blocked *store.TooManyGuessesError
+	var living *store.AlreadyAdmittedError
 	switch {
 	case errors.Is(err, store.ErrNoCode):
 		return errNoCode
 	case errors.As(err, &blocked):
-		return &limitedError{blocked.Wait, err.Error()}
+		return &rateLimitError{blocked.Wait, err.Error()}
 	case errors.As(err, &living):
-		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
+		return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "if the machine lost that credential, run fleet delete " + living.Machine + " and approve the same code again"}}
 	}
 
 	return err
 }
 
-// lookAtCode handles POST /v1/enrollments/look.
-func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
-	d, normal, _ := enroll.Digest(req.Code) // treat an empty or malformed code like any other wrong guess
-	r, err := a.Store.Look(c.ctx(), d, c.by(), a.Now())
+// lookAtEnrollment handles POST /v1/enrollments/look.
+func (a *API) lookAtEnrollment(c *call, req wire.CodeRequest) error {
+	d, normal, _ := enroll.DigestCode(req.Code) // treat an empty or malformed code like any other wrong guess
+	r, err := a.Store.LookUpCode(c.ctx(), d, c.requester(), a.Now())
 	if err != nil {
-		return codeError(err)
+		return enrollCodeError(err)
 	}
-	return c.answer(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatCode(normal), Unproven: true, Report: r.Report,
+	return c.respond(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.FormatCode(normal), Unproven: true, Report: r.Report,
 		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
 }
 
-// approve handles POST /v1/enrollments/approve.
-func (a *API) approve(c *call, req wire.CodeRequest) error {
-	d, normal, _ := enroll.Digest(req.Code)
+// approveEnrollment handles POST /v1/enrollments/approve.
+func (a *API) approveEnrollment(c *call, req wire.CodeRequest) error {
+	d, normal, _ := enroll.DigestCode(req.Code)
 	if req.Name != "" {
 		if err := checkName(req.Name); err != nil {
 			return err
@@ -133,49 +133,49 @@ func (a *API) approve(c *call, req wire.CodeRequest) error {
 		return err
 	}
 	if len(req.SealedSigner) > wire.MaxSealedSigner {
-		return bad("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
+		return badRequestf("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
 	}
 
-	by, err := a.touched(c, req.Touch, wire.ApproveSubject(normal))
+	by, err := a.verifyTouch(c, req.Touch, wire.ApproveSubject(normal))
 	if err != nil {
 		return err
 	}
 
-	return a.decide(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels, SealedSigner: req.SealedSigner})
+	return a.decideEnrollment(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels, SealedSigner: req.SealedSigner})
 }
 
-// deny handles POST /v1/enrollments/deny.
-func (a *API) deny(c *call, req wire.CodeRequest) error {
-	d, _, _ := enroll.Digest(req.Code)
+// denyEnrollment handles POST /v1/enrollments/deny.
+func (a *API) denyEnrollment(c *call, req wire.CodeRequest) error {
+	d, _, _ := enroll.DigestCode(req.Code)
 	if req.Name != "" || len(req.Labels) > 0 || req.Touch != nil || req.SealedSigner != nil {
-		return bad("a denial must contain only the code")
+		return badRequestf("a denial must contain only the code")
 	}
-	return a.decide(c, store.Decision{By: c.by(), Code: d})
+	return a.decideEnrollment(c, store.Decision{By: c.requester(), Code: d})
 }
 
-func (a *API) decide(c *call, d store.Decision) error {
+func (a *API) decideEnrollment(c *call, d store.Decision) error {
 	d.At = a.Now()
 	did, err := a.Store.Decide(c.ctx(), d)
 	if err != nil {
-		return codeError(err)
+		return enrollCodeError(err)
 	}
 	out := wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.EnrollDenied, Report: did.Request.Report}
 	if d.Approve {
-		out.Status, out.Machine, out.Name, out.Owner = admission(did.Outcome), did.Row.ID, did.Row.Name, did.Row.Owner
+		out.Status, out.Machine, out.Name, out.Owner = admissionOutcomeName(did.Outcome), did.Row.ID, did.Row.Name, did.Row.Owner
 	}
-	return c.answer(out)
+	return c.respond(out)
 }
 
 // webLinkLifetime is how long an unused link to the web pages is valid.
 const webLinkLifetime = 2 * time.Minute
 
-// webLink handles POST /v1/web/links.
-func (a *API) webLink(c *call) error {
+// createWebLink handles POST /v1/web/links.
+func (a *API) createWebLink(c *call) error {
 	link := secret.New("fl_")
 	now := a.Now()
-	if err := a.Store.MakeLink(c.ctx(), c.by(), c.who.Key, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
+	if err := a.Store.CreateLink(c.ctx(), c.requester(), c.principal.Key, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
 		return err
 	}
-	return c.answer(wire.WebLink{Schema: wire.SchemaWebLink, URL: a.url() + wire.PathSignInPage + "?link=" + link.Reveal(),
+	return c.respond(wire.WebLink{Schema: wire.SchemaWebLink, URL: a.currentURL() + wire.PathSignInPage + "?link=" + link.Reveal(),
 		PagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(webLinkLifetime)}})
 }

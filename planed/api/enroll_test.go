@@ -124,8 +124,8 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 	dead := w.deadCodes()
 	took := map[string][]time.Duration{}
 	for i := range 60 {
-		if i%(enroll.MaxWrong/len(dead)) == 0 {
-			w.clock.Advance(enroll.Window)
+		if i%(enroll.MaxWrongCodes/len(dead)) == 0 {
+			w.clock.Advance(enroll.GuessWindow)
 			must(t, w.store.Logout(t.Context(), secret.FromString(w.creds["member"]).Digest(), w.clock.Now()))
 			w.loginAs("member")
 		}
@@ -193,7 +193,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 	w.api.RequireTouch = true
 	key := newSK(t, "ed25519", 1)
 	w.giveKey("member", key)
-	w.clock.Advance(rightschange.Youth)
+	w.clock.Advance(rightschange.NewKeyWaitPeriod)
 
 	m := w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden ||

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// expiring is a Prometheus collector for the plane's certificates and for tokens.
-type expiring struct {
+// expiringCollector is a Prometheus collector for the plane's certificates and for tokens.
+type expiringCollector struct {
 	watch *expirywarn.Watch
 	now   func() time.Time
 }
@@ -25,16 +25,16 @@ var (
 	expiresDesc = prometheus.NewDesc("fleet_plane_certificate_end_timestamp_seconds", "When a certificate of the plane expires.", []string{"kind"}, nil)
 )
 
-func (expiring) Describe(ch chan<- *prometheus.Desc) {
+func (expiringCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- expiringDesc
 	ch <- expiresDesc
 }
 
-func (e expiring) Collect(ch chan<- prometheus.Metric) {
+func (e expiringCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 
-	soon, err := e.watch.Soon(ctx, machine.By{Owner: true}, e.now())
+	soon, err := e.watch.Expiring(ctx, machine.Requester{IsOwner: true}, e.now())
 	counts := map[string]float64{}
 	for _, s := range soon {
 		counts[s.Kind]++
@@ -51,28 +51,28 @@ func (e expiring) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (a *API) addExpiring(ctx context.Context, by machine.By, doc *wire.Overview) (err error) {
-	doc.Expiring, err = a.Expiry.Soon(ctx, by, a.Now())
+func (a *API) addExpiring(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
+	doc.Expiring, err = a.ExpiryWatch.Expiring(ctx, by, a.Now())
 	return err
 }
 
-func (a *API) addExpiringKeys(ctx context.Context, by machine.By, doc *wire.Overview) (err error) {
-	if by.ManagesAll() && !by.Limited {
+func (a *API) addExpiringKeys(ctx context.Context, by machine.Requester, doc *wire.Overview) (err error) {
+	if by.ManagesAll() && !by.IsLimited {
 		doc.ExpiringKeys, err = a.Store.ExpiringKeys(ctx, a.Now())
 	}
 	return err
 }
 
-// warnOfTokenEnd tells a job that its token expires soon.
-func (a *API) warnOfTokenEnd(c *call) {
-	token := store.Token{Name: c.who.Name, Scopes: c.who.Scopes, CreatedAt: c.who.CreatedAt, ExpiresAt: c.who.ExpiresAt}
-	if c.who.Kind == "token" && expirywarn.WarnsJob(token, a.Now()) {
-		c.announceEnd(token)
+// warnOfTokenExpiry tells a job that its token expires soon.
+func (a *API) warnOfTokenExpiry(c *call) {
+	token := store.Token{Name: c.principal.Name, Scopes: c.principal.Scopes, CreatedAt: c.principal.CreatedAt, ExpiresAt: c.principal.ExpiresAt}
+	if c.principal.Kind == "token" && expirywarn.ShouldWarnJob(token, a.Now()) {
+		c.setTokenExpiryHeader(token)
 	}
 }
 
-// announceEnd describes a token to the caller who has presented it.
-func (c *call) announceEnd(t store.Token) {
+// setTokenExpiryHeader describes a token to the caller who has presented it.
+func (c *call) setTokenExpiryHeader(t store.Token) {
 	text, err := json.Marshal(wire.Token{Name: t.Name, Scopes: t.Scopes, CreatedAt: wire.Time{Time: t.CreatedAt}, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
 	if err == nil {
 		c.w.Header().Set(wire.HeaderTokenEnds, string(text))

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// filter is the parsed query of GET /v1/machines.
-type filter struct {
+// machineFilter is the parsed query of GET /v1/machines.
+type machineFilter struct {
 	store.Selection
 	match string
 	limit int // page size, or 0 for the whole list
@@ -37,8 +37,8 @@ func parseQuery(q url.Values, fields map[string]*string) error {
 }
 
 // parseFilter adds the conditions of a query to sel.
-func parseFilter(q url.Values, sel store.Selection) (filter, error) {
-	f := filter{Selection: sel}
+func parseFilter(q url.Values, sel store.Selection) (machineFilter, error) {
+	f := machineFilter{Selection: sel}
 	var selector, accepting, limit, after string
 	err := parseQuery(q, map[string]*string{
 		"match": &f.match, "selector": &selector, "presence": &f.Presence, "lifecycle": &f.Lifecycle, "readiness": &f.Readiness,
@@ -54,13 +54,13 @@ func parseFilter(q url.Values, sel store.Selection) (filter, error) {
 
 	f.Labels, err = wire.ParseSelector(selector)
 	return f, errors.Join(err, f.parsePage(limit, after),
-		oneOf("presence", f.Presence, wire.Present, wire.Absent, wire.Never),
-		oneOf("lifecycle", f.Lifecycle, wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever),
-		oneOf("readiness", f.Readiness, wire.Ready, wire.Blocked, wire.ReadinessUnknown),
-		oneOf("accepting", accepting, "true", "false"))
+		checkOneOf("presence", f.Presence, wire.Present, wire.Absent, wire.Never),
+		checkOneOf("lifecycle", f.Lifecycle, wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever),
+		checkOneOf("readiness", f.Readiness, wire.Ready, wire.Blocked, wire.ReadinessUnknown),
+		checkOneOf("accepting", accepting, "true", "false"))
 }
 
-func (f *filter) parsePage(limit, after string) (err error) {
+func (f *machineFilter) parsePage(limit, after string) (err error) {
 	if limit == "" && after == "" {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (f *filter) parsePage(limit, after string) (err error) {
 	return nil
 }
 
-func oneOf(name, value string, allowed ...string) error {
+func checkOneOf(name, value string, allowed ...string) error {
 	if value == "" || slices.Contains(allowed, value) {
 		return nil
 	}

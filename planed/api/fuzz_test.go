@@ -52,7 +52,7 @@ func FuzzPersonBodies(f *testing.F) {
 		w.t = t
 		for _, rt := range Routes {
 			// A logout would end the session that the other requests need.
-			if rt.Method != http.MethodPost || rt.Who == Machine || rt.Path == wire.PathLogout {
+			if rt.Method != http.MethodPost || rt.Caller == Machine || rt.Path == wire.PathLogout {
 				continue
 			}
 			path := strings.ReplaceAll(rt.Path, "{id}", w.id)

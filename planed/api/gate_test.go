@@ -25,15 +25,15 @@ import (
 func twoTokens(t testing.TB) (file string, g *gatetoken.Gate, old, fresh string) {
 	t.Helper()
 	file = filepath.Join(t.TempDir(), "gate")
-	must(t, gatetoken.Make(file, 1))
-	must(t, gatetoken.Make(file+".secondary", 2))
+	must(t, gatetoken.CreateFile(file, 1))
+	must(t, gatetoken.CreateFile(file+".secondary", 2))
 	g = gatetoken.New(file, "")
-	f, err := g.Read()
+	f, err := g.ReadFiles()
 	must(t, err)
-	g.Hold(f)
+	g.SetLoaded(f)
 
 	one, two := f.Holdings()
-	s := rotation.State{Kind: wire.MaterialGate, Version: 2, Digest: two.Digest, Second: 1, SecondDigest: one.Digest, High: 2}
+	s := rotation.State{Kind: wire.MaterialGate, Version: 2, Digest: two.Digest, SecondaryVersion: 1, SecondaryDigest: one.Digest, HighestVersion: 2}
 	g.Apply(s)
 	return file, g, valueIn(t, file), valueIn(t, file+".secondary")
 }
@@ -53,11 +53,11 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	t.Helper()
 	w = newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	file := filepath.Join(t.TempDir(), "gate")
-	must(t, gatetoken.Make(file, 1))
+	must(t, gatetoken.CreateFile(file, 1))
 	g := gatetoken.New(file, "")
-	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat, Log: hclog.NewNullLogger(), Now: w.clock.Now,
+	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, ReplicaID: "plane", QuietPeriod: w.api.Policy.RotationQuietPeriod, Log: hclog.NewNullLogger(), Now: w.clock.Now,
 		Material: gatetoken.SharedSetting{Gate: g, Store: w.store, Pool: gatetoken.FilePool(file + ".pool"), Log: hclog.NewNullLogger(),
-			Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
+			SelfTest: func(ctx context.Context, v string) (bool, error) { return SelfTestGate(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))
 
@@ -71,7 +71,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 		Now:     w.clock.Now,
 	})
 
-	w.api.Rotate(e)
+	w.api.RegisterRotation(e)
 	w.h = w.api.Handler()
 	return w, e, valueIn(t, file)
 }
@@ -91,13 +91,13 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 	for _, rt := range Routes {
 		path := strings.NewReplacer("{id}", w.id, "{kind}", "gate", "{version}", "1", "{name}", "x", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 		bearer := w.creds["owner"]
-		if rt.Who.own() {
+		if rt.Caller.handlerAuthenticates() {
 			bearer = w.creds["machine"]
 		}
 
 		rec := w.do(rt.Method, path, bearer, "", wire.HeaderCheckIn, "instance=a; seq=1")
-		if !rt.Who.gated() {
-			if rt.Who == Machine || rt.Who == Enrolling {
+		if !rt.Caller.needsGateToken() {
+			if rt.Caller == Machine || rt.Caller == Enrolling {
 				t.Errorf("%s %s is not behind the gate", rt.Method, rt.Path)
 			}
 			continue
@@ -144,7 +144,7 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 		t.Errorf("the list says %+v", list.GateRefused)
 	}
 
-	if n, since := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n < 10 || since.IsZero() {
+	if n, since := w.api.Gate.Refusals.Recent(w.clock.Now(), time.Minute); n < 10 || since.IsZero() {
 		t.Errorf("%d refusals were counted, since %v", n, since)
 	}
 }
@@ -226,7 +226,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 
 	w.rotation(wire.RotationStart)
-	e.Pass(t.Context())
+	e.RunPass(t.Context())
 	doc := w.status()
 	if doc.Step != wire.StepRoll || doc.From != 1 || doc.To != 2 || doc.Machines != (wire.RotationMachines{All: 2}) || len(doc.Stragglers) != 2 {
 		t.Fatalf("status: got %+v, want a roll from 1 to 2 with both machines straggling", doc)
@@ -249,7 +249,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	w.do("POST", wire.PathEnroll, "", "{}", wire.HeaderGate, old)
 	w.clock.Advance(10 * time.Minute)
 	w.through(old, "x", "1")
-	e.Pass(t.Context())
+	e.RunPass(t.Context())
 
 	doc = w.status()
 	if doc.Step != wire.StepRoll || doc.Machines != (wire.RotationMachines{All: 2, Moved: 1}) || doc.Uses.Count != 4 {
@@ -264,17 +264,17 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 
 	for range 3 { // the unknown caller continues to use the old token
-		e.Pass(t.Context())
+		e.RunPass(t.Context())
 		w.clock.Advance(time.Minute)
 		w.through(old, "x", "1")
 	}
 
-	if e.Pass(t.Context()); w.status().Step != wire.StepProve {
+	if e.RunPass(t.Context()); w.status().Step != wire.StepProve {
 		t.Fatalf("rotation: got %+v, want the prove step", w.status())
 	}
 
 	w.rotation(wire.RotationLeave, wire.PathCheckIn)
-	if e.Pass(t.Context()); w.status().State != wire.RotationDone {
+	if e.RunPass(t.Context()); w.status().State != wire.RotationDone {
 		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}
 
@@ -360,7 +360,7 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 		t.Fatalf("while it widens: version %d", g.Version)
 	}
 
-	e.Pass(t.Context())
+	e.RunPass(t.Context())
 	if g := admit(); g.Version != 2 || g.Value == old {
 		t.Fatalf("while it rolls: version %d", g.Version)
 	}
@@ -368,20 +368,20 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 
 func TestPresentReportsOnlyGateRefusals(t *testing.T) { // R26
 	w, _, old := gatedWorld(t)
-	if refused, err := Present(t.Context(), w.h, old, ""); refused || err != nil {
+	if refused, err := SelfTestGate(t.Context(), w.h, old, ""); refused || err != nil {
 		t.Errorf(`Present(w.h, old, ""): got refused %v, error %v; want refused = false and no error`, refused, err)
 	}
 
-	if refused, err := Present(t.Context(), w.h, "wrong", ""); !refused || err != nil {
+	if refused, err := SelfTestGate(t.Context(), w.h, "wrong", ""); !refused || err != nil {
 		t.Errorf(`Present(w.h, "wrong", ""): got refused %v, error %v; want refused = true and no error`, refused, err)
 	}
-	if n, _ := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n != 0 {
+	if n, _ := w.api.Gate.Refusals.Recent(w.clock.Now(), time.Minute); n != 0 {
 		t.Errorf("%d of the plane's own tries were counted", n)
 	}
 
 	for _, status := range []int{http.StatusServiceUnavailable, http.StatusOK, http.StatusInternalServerError} {
 		h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-		if _, err := Present(t.Context(), h, old, ""); err == nil || errors.Is(err, errUnauthorized) {
+		if _, err := SelfTestGate(t.Context(), h, old, ""); err == nil || errors.Is(err, errUnauthorized) {
 			t.Errorf("status %d: %v", status, err)
 		}
 	}

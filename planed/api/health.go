@@ -18,13 +18,13 @@ const (
 	// pingInterval is how long the result of a database ping is cached. Anybody can request /healthz, so the
 	// handler must not query the database every time.
 	pingInterval = time.Second
-	pingFor      = 2 * time.Second
+	pingTimeout  = 2 * time.Second
 )
 
 var (
-	errDraining   = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
-	errExpired    = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the certificate of this planed has expired"}}
-	errNoDatabase = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
+	errDraining   = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
+	errExpired    = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the certificate of this planed has expired"}}
+	errNoDatabase = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
 )
 
 // health decides whether a load balancer should send requests to this process. An overloaded process still
@@ -32,16 +32,16 @@ var (
 type health struct {
 	draining atomic.Bool
 
-	mu     sync.Mutex // held during a ping
-	pinged time.Time
-	failed bool
+	mu         sync.Mutex // held during a ping
+	pingedAt   time.Time
+	pingFailed bool
 }
 
 // Drain makes /healthz fail from now on. All other routes keep working.
 func (a *API) Drain() { a.health.draining.Store(true) }
 
-// unhealthy returns nil if this process can serve requests. Otherwise, the error gives the reason.
-func (a *API) unhealthy() error {
+// checkHealth returns nil if this process can serve requests. Otherwise, the error gives the reason.
+func (a *API) checkHealth() error {
 	h := &a.health
 	if h.draining.Load() {
 		return errDraining
@@ -49,23 +49,23 @@ func (a *API) unhealthy() error {
 	if a.Replica != nil && !a.Replica.Ready() {
 		return errCutOff
 	}
-	if a.Expiry.Refused(a.Now()) {
+	if a.ExpiryWatch.IsChainExpired(a.Now()) {
 		return errExpired
 	}
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if a.Now().Sub(h.pinged).Abs() >= pingInterval {
+	if a.Now().Sub(h.pingedAt).Abs() >= pingInterval {
 		// Do not use the request's context. The result is cached, so a client that disconnects would make the
 		// health check fail for all other clients.
-		ctx, cancel := context.WithTimeout(context.Background(), pingFor)
+		ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 		defer cancel()
-		h.failed = a.Store.Ping(ctx) != nil
-		h.pinged = a.Now()
+		h.pingFailed = a.Store.Ping(ctx) != nil
+		h.pingedAt = a.Now()
 	}
 
-	if h.failed {
+	if h.pingFailed {
 		return errNoDatabase
 	}
 
@@ -73,7 +73,7 @@ func (a *API) unhealthy() error {
 }
 
 func (a *API) healthz(c *call) error {
-	if err := a.unhealthy(); err != nil {
+	if err := a.checkHealth(); err != nil {
 		return err
 	}
 	c.w.Header()["Content-Type"] = []string{"text/plain; charset=utf-8"}
@@ -84,7 +84,7 @@ func (a *API) healthz(c *call) error {
 // MetricsHandler serves /metrics and the profiles below /debug/pprof/.
 func (a *API) MetricsHandler() http.Handler {
 	mux := a.MetricsWithoutProfiles()
-	mux.HandleFunc("GET /debug/pprof/{name}", profile)
+	mux.HandleFunc("GET /debug/pprof/{name}", serveProfile)
 	return mux
 }
 
@@ -92,7 +92,7 @@ func (a *API) MetricsHandler() http.Handler {
 func (a *API) MetricsWithoutProfiles() *http.ServeMux {
 	own := prometheus.NewRegistry()
 	own.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "fleet_healthy", Help: "1 if /healthz succeeds."}, func() float64 {
-		if a.unhealthy() != nil {
+		if a.checkHealth() != nil {
 			return 0
 		}
 		return 1
@@ -105,9 +105,9 @@ func (a *API) MetricsWithoutProfiles() *http.ServeMux {
 	return mux
 }
 
-// profile serves only profiles that consist of function names and counts. It refuses full stack traces
+// serveProfile serves only profiles that consist of function names and counts. It refuses full stack traces
 // (debug=2), because they show argument values and every user on the host can reach this listener.
-func profile(w http.ResponseWriter, r *http.Request) {
+func serveProfile(w http.ResponseWriter, r *http.Request) {
 	switch name, debug := r.PathValue("name"), r.FormValue("debug"); {
 	case debug != "" && debug != "0" && debug != "1":
 		http.Error(w, "debug must be 0 or 1", http.StatusBadRequest)

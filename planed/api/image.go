@@ -11,7 +11,7 @@ import (
 
 // enrollImage handles POST /v1/enroll/image. Anybody can send it, and it admits nothing (see package enroll).
 func (a *API) enrollImage(c *call) error {
-	credential, ok := bearer(c.r)
+	credential, ok := bearerToken(c.r)
 	if !ok {
 		return errUnauthorized
 	}
@@ -21,10 +21,10 @@ func (a *API) enrollImage(c *call) error {
 		return err
 	}
 	if len(req.Sealed) == 0 || len(req.Sealed) > wire.MaxSealedRequest {
-		return bad("sealed must be 1 to %d bytes long", wire.MaxSealedRequest)
+		return badRequestf("sealed must be 1 to %d bytes long", wire.MaxSealedRequest)
 	}
 
-	installation, err := digest("installation_digest", req.InstallationDigest)
+	installation, err := parseDigest("installation_digest", req.InstallationDigest)
 	if err != nil {
 		return err
 	}
@@ -33,39 +33,39 @@ func (a *API) enrollImage(c *call) error {
 	if err != nil {
 		return err
 	}
-	if m.Taken && req.MakesNewKeys {
-		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollTaken})
+	if m.HasOtherCredential && req.MakesNewKeys {
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollTaken})
 	}
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
 	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
-		At: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), From: a.failures.Network(c.r.RemoteAddr)}
+		At: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), From: a.loginLimiter.NetworkDigest(c.r.RemoteAddr)}
 	if m.Machine != "" {
 		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
 		r.ExpiresAt = now
-		if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrFull) {
+		if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrEnrollmentsFull) {
 			return err
 		}
-		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
+		return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
 	}
 
 	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
 		return err
 	}
 
-	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
+	return c.respond(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
 }
 
-// imageRequests handles GET /v1/enrollments/images.
-func (a *API) imageRequests(c *call) error {
+// listImageRequests handles GET /v1/enrollments/images.
+func (a *API) listImageRequests(c *call) error {
 	requests, err := a.Store.ImageRequests(c.ctx(), a.Now())
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil, JoinTokens: a.Replica.OthersHave(wire.FeatureJoinTokens)}
+	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.currentGateToken() != nil, JoinTokens: a.Replica.PeersSupport(wire.FeatureJoinTokens)}
 	for i, r := range requests {
 		answer.Sealed[i] = r.SealedRequest
 	}
-	return c.answer(answer)
+	return c.respond(answer)
 }

@@ -11,12 +11,12 @@ import (
 // maxImageKey limits wire.ImageTokenRequest.Key, in bytes.
 const maxImageKey = 128
 
-// opensForJoining reports whether a value of the gate's header is a join token that opens this route (R26).
+// acceptsJoinToken reports whether a value of the gate's header is a join token that opens this route (R26).
 //
 // The token of an image lets a copy ask, and replace the credential that a person has approved. The token of an admission
 // opens only the second route, and only for its own machine. Once the admission is used or deleted, the file's credential
 // gets nothing there but that news.
-func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
+func (a *API) acceptsJoinToken(rt *Route, c *call, value string) (bool, error) {
 	if !wire.IsJoinToken(value) || (rt.Path != wire.PathEnrollImage && rt.Path != wire.PathRotate) {
 		return false, nil
 	}
@@ -29,51 +29,51 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 		return false, err
 	}
 
-	caller, _ := a.caller(c.r)
+	caller, _ := a.identifyMachine(c.r)
 	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
 }
 
 // admissionToken returns the digest of the request's join token. It returns zero if there is none, or if a replica would
 // refuse the token.
 func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
-	if req.JoinTokenDigest == "" || !a.Replica.OthersHave(wire.FeatureJoinTokens) {
+	if req.JoinTokenDigest == "" || !a.Replica.PeersSupport(wire.FeatureJoinTokens) {
 		return secret.Digest{}, nil
 	}
 	if req.ExpiresS == 0 {
-		return secret.Digest{}, bad("join_token_digest needs expires_s")
+		return secret.Digest{}, badRequestf("join_token_digest needs expires_s")
 	}
-	return digest("join_token_digest", req.JoinTokenDigest)
+	return parseDigest("join_token_digest", req.JoinTokenDigest)
 }
 
-// joinTokens handles GET /v1/join-tokens.
-func (a *API) joinTokens(c *call) error {
+// listJoinTokens handles GET /v1/join-tokens.
+func (a *API) listJoinTokens(c *call) error {
 	all, err := a.Store.JoinTokens(c.ctx(), a.Now())
 	if a.Gate == nil {
 		delete(all.ReplacedAt, wire.MaterialGate)
 	}
-	return c.answerOr(all, err)
+	return c.respondOrFail(all, err)
 }
 
 // addImageToken handles POST /v1/join-tokens. It needs no touch, because the token admits nothing.
 func (a *API) addImageToken(c *call, req wire.ImageTokenRequest) error {
-	d, err := digest("digest", req.Digest)
+	d, err := parseDigest("digest", req.Digest)
 	if err != nil {
 		return err
 	}
 	if err := wire.CheckName(req.Name); err != nil {
-		return bad("name: %s", err)
+		return badRequestf("name: %s", err)
 	}
 	if len(req.Key) > maxImageKey {
-		return bad("key is longer than %d bytes", maxImageKey)
+		return badRequestf("key is longer than %d bytes", maxImageKey)
 	}
-	return c.answerOr(struct{}{}, a.Store.AddImageToken(c.ctx(), d, req.Name, req.Key, c.by(), a.Now()))
+	return c.respondOrFail(struct{}{}, a.Store.AddImageToken(c.ctx(), d, req.Name, req.Key, c.requester(), a.Now()))
 }
 
-// endImageToken handles DELETE /v1/join-tokens/{digest}.
-func (a *API) endImageToken(c *call) error {
-	d, err := digest("digest", c.r.PathValue("digest"))
+// revokeImageToken handles DELETE /v1/join-tokens/{digest}.
+func (a *API) revokeImageToken(c *call) error {
+	d, err := parseDigest("digest", c.r.PathValue("digest"))
 	if err != nil {
 		return err
 	}
-	return c.answerOr(struct{}{}, a.Store.EndImageToken(c.ctx(), d, c.by(), a.Now()))
+	return c.respondOrFail(struct{}{}, a.Store.RevokeImageToken(c.ctx(), d, c.requester(), a.Now()))
 }

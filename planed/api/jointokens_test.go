@@ -18,7 +18,7 @@ import (
 // opened returns the paths behind the gate that a value opens.
 func (w *world) opened(value secret.Text, bearer string) (paths []string) {
 	for _, rt := range Routes {
-		if rt.Who.gated() && w.do(rt.Method, rt.Path, bearer, "{", wire.HeaderGate, value.Reveal()).Code != http.StatusUnauthorized {
+		if rt.Caller.needsGateToken() && w.do(rt.Method, rt.Path, bearer, "{", wire.HeaderGate, value.Reveal()).Code != http.StatusUnauthorized {
 			paths = append(paths, rt.Path)
 		}
 	}
@@ -80,7 +80,7 @@ func TestJobLearnsOfTokenEnd(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	value := secret.New("ft_")
 	token := store.Token{Name: "cron", Owner: "owner", Scopes: []string{"read", "rotate"}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(30 * day)}
-	must(t, w.store.CreateToken(t.Context(), token, value.Digest(), machine.By{Actor: "person:owner"}))
+	must(t, w.store.CreateToken(t.Context(), token, value.Digest(), machine.Requester{Actor: "person:owner"}))
 
 	for _, step := range []struct {
 		later  time.Duration

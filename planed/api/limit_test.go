@@ -105,8 +105,8 @@ func TestPlainCheckInsAreNotLimited(t *testing.T) {
 }
 
 func TestRetryAfterIsNeverTooEarly(t *testing.T) {
-	for _, err := range []error{&limitedError{wait: 1500 * time.Millisecond}, &store.LimitError{Wait: 1500 * time.Millisecond}} {
-		if s := retryAfter(err); s != 2 {
+	for _, err := range []error{&rateLimitError{wait: 1500 * time.Millisecond}, &store.LimitError{Wait: 1500 * time.Millisecond}} {
+		if s := retryAfterSeconds(err); s != 2 {
 			t.Errorf("a client that must wait for 1.5 seconds is told %d", s)
 		}
 	}

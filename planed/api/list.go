@@ -10,35 +10,35 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// selection returns a selection of all machines at the present time.
-func (a *API) selection() store.Selection { return store.Selection{Policy: a.Policy, Now: a.Now()} }
+// selectAll returns a selection of all machines at the present time.
+func (a *API) selectAll() store.Selection { return store.Selection{Policy: a.Policy, Now: a.Now()} }
 
-// machines handles GET /v1/machines. wire.MachineFilter describes the query.
-func (a *API) machines(c *call) error {
-	f, err := parseFilter(c.r.URL.Query(), a.selection())
+// listMachines handles GET /v1/machines. wire.MachineFilter describes the query.
+func (a *API) listMachines(c *call) error {
+	f, err := parseFilter(c.r.URL.Query(), a.selectAll())
 	if err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 
-	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: f.Now}, GateRefused: a.gateRefused(), Machines: []wire.Machine{}}
+	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: f.Now}, GateRefused: a.recentGateRefusals(), Machines: []wire.Machine{}}
 	switch {
 	case f.match != "":
-		err := a.match(c, f, &head)
-		return c.answerOr(head, err)
+		err := a.resolveMachineArg(c, f, &head)
+		return c.respondOrFail(head, err)
 	case f.limit > 0:
-		return a.page(c, f, head)
+		return a.writeMachinePage(c, f, head)
 	}
 
 	return a.listByID(c, f.Selection, head)
 }
 
-// pageBytes limits the size of one page of a machine list, because the client holds the whole page in memory.
-const pageBytes = 4 << 20
+// maxPageBytes limits the size of one page of a machine list, because the client holds the whole page in memory.
+const maxPageBytes = 4 << 20
 
 var errPageFull = errors.New("the page is full")
 
-// page sends one page of machines, sorted by name.
-func (a *API) page(c *call, f filter, head wire.Machines) error {
+// writeMachinePage sends one page of machines, sorted by name.
+func (a *API) writeMachinePage(c *call, f machineFilter, head wire.Machines) error {
 	keys, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
 	if err != nil {
 		return err
@@ -46,11 +46,11 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 
 	head.Paged = true
 	epoch := a.Store.Epoch()
-	return a.streamList(c, head, func(l *list) error {
+	return a.streamList(c, head, func(l *arrayWriter) error {
 		end := min(len(keys), f.limit)
 		var m wire.Machine
 		err := a.Store.ReadMachines(c.ctx(), f.Selection, keys[:end], func(r *machine.Row) error {
-			if l.size >= pageBytes {
+			if l.bytesWritten >= maxPageBytes {
 				end = slices.IndexFunc(keys, func(p wire.MachineSortKey) bool { return p.ID == r.ID })
 				return errPageFull
 			}
@@ -62,40 +62,40 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 		}
 
 		if end < len(keys) {
-			l.next = keys[max(1, end)-1].String()
+			l.nextCursor = keys[max(1, end)-1].String()
 		}
 
 		return nil
 	})
 }
 
-// maxSorted is the maximum number of machine IDs that one request may sort in memory.
-const maxSorted = 10_000
+// maxSortedIDs is the maximum number of machine IDs that one request may sort in memory.
+const maxSortedIDs = 10_000
 
-func byID(p, q wire.MachineSortKey) int { return strings.Compare(p.ID, q.ID) }
+func compareByID(p, q wire.MachineSortKey) int { return strings.Compare(p.ID, q.ID) }
 
 // listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort, it scans
 // all rows instead, since the store keeps them in ID order.
 func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
-	keys, err := a.Store.FindMachines(c.ctx(), sel, wire.MachineSortKey{}, maxSorted)
+	keys, err := a.Store.FindMachines(c.ctx(), sel, wire.MachineSortKey{}, maxSortedIDs)
 	if err != nil {
 		return err
 	}
 
-	return a.stream(c, head, func(add func(any) error) error {
+	return a.streamArray(c, head, func(add func(any) error) error {
 		send := func(r *machine.Row) error {
 			current, epoch := sel, a.Store.Epoch()
-			if current.Now = a.Now(); !current.Selects(r, epoch) { // refresh the time: a list can take minutes
+			if current.Now = a.Now(); !current.Matches(r, epoch) { // refresh the time: a list can take minutes
 				return nil
 			}
 			return add(r.View(a.Policy, epoch, current.Now))
 		}
 
-		if len(keys) == maxSorted {
+		if len(keys) == maxSortedIDs {
 			return a.Store.EachMachine(c.ctx(), send)
 		}
 
-		slices.SortFunc(keys, byID)
+		slices.SortFunc(keys, compareByID)
 		return a.Store.ReadMachines(c.ctx(), store.Selection{}, keys, send)
 	})
 }

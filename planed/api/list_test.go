@@ -22,7 +22,7 @@ func listWorld(t testing.TB, n int, labels map[string]string) *world {
 	var group sync.WaitGroup
 	for i := range n {
 		group.Go(func() {
-			a := machine.Admission{By: machine.By{Actor: "person:owner", Person: "owner"}, Name: fmt.Sprintf("web-%03d", i), Labels: labels,
+			a := machine.Admission{By: machine.Requester{Actor: "person:owner", Person: "owner"}, Name: fmt.Sprintf("web-%03d", i), Labels: labels,
 				Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}
 			if _, err := w.store.Admit(t.Context(), a, w.clock.Now()); err != nil {
 				t.Error(err)
@@ -50,7 +50,7 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 	}
 
 	w := listWorld(t, 500, large)
-	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // with the limit 1000, pageBytes ends the first page
+	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // with the limit 1000, maxPageBytes ends the first page
 		var keys []wire.MachineSortKey
 		pages := 0
 		for after := ""; pages == 0 || after != ""; pages++ {
@@ -175,7 +175,7 @@ func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
 		t.Errorf("remove: got code %v, body %q; want only the member's own machine deleted", code, body)
 	}
 
-	for range quotaLeast/wire.MaxDeletions + 1 {
+	for range minQuota/wire.MaxDeletions + 1 {
 		if code, _ := remove(slices.Repeat([]string{w.id}, wire.MaxDeletions)...); code == http.StatusTooManyRequests {
 			return
 		}

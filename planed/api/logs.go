@@ -11,7 +11,7 @@ import (
 
 // uploadLog handles POST /v1/uploads/logs (R16).
 func (a *API) uploadLog(c *call) error {
-	receipt, err := a.takeLog(c)
+	receipt, err := a.storeLog(c)
 	switch {
 	case err != nil:
 		a.metrics.uploads.refused.Inc()
@@ -20,25 +20,25 @@ func (a *API) uploadLog(c *call) error {
 	default:
 		a.metrics.uploads.ignored.Inc()
 	}
-	return c.answerOr(receipt, err)
+	return c.respondOrFail(receipt, err)
 }
 
-func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
+func (a *API) storeLog(c *call) (wire.LogReceipt, error) {
 	from, q := a.machineRequest(c), c.r.URL.Query()
-	if !a.Store.Known(from.Machine, from.Presented) {
+	if !a.Store.KnowsCredential(from.Machine, from.Presented) {
 		return wire.LogReceipt{}, errUnauthorized
 	}
 
 	request, err := time.Parse(time.RFC3339, q.Get("request"))
 	if err != nil {
-		return wire.LogReceipt{}, bad(`"request" must be a time such as 2026-01-02T03:04:05Z`)
+		return wire.LogReceipt{}, badRequestf(`"request" must be a time such as 2026-01-02T03:04:05Z`)
 	}
 
-	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, Request: request,
+	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, RequestedAt: request,
 		Content: func() ([]byte, bool, error) {
 			text, err := logtext.Unpack(c.body)
 			if err != nil {
-				return nil, false, bad("%s", err)
+				return nil, false, badRequestf("%s", err)
 			}
 			packed, truncated := logtext.Pack([]byte(redact.Addresses(string(text)))) // R18
 			return packed, truncated || q.Get("truncated") == "true", nil
@@ -47,24 +47,24 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 		return wire.LogReceipt{}, err
 	}
 
-	a.usedBy(c, from.Machine, did.Validity)
+	a.attributeRetiringUse(c, from.Machine, did.Validity)
 	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, validityError(did.Validity, from.Machine)
 }
 
-// uploadedLog handles GET /v1/machines/{id}/log.
-func (a *API) uploadedLog(c *call) error {
-	id, err := c.id()
+// getUploadedLog handles GET /v1/machines/{id}/log.
+func (a *API) getUploadedLog(c *call) error {
+	id, err := c.machineID()
 	if err != nil {
 		return err
 	}
 
-	log, err := a.Store.Log(c.ctx(), id, c.by(), a.Now())
+	log, err := a.Store.Log(c.ctx(), id, c.requester(), a.Now())
 	if err != nil {
-		return notFound(err, id)
+		return wrapMachineNotFound(err, id)
 	}
 
 	text, err := logtext.Unpack(log.Packed)
-	return c.answerOr(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
+	return c.respondOrFail(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
 		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLifetime)},
 		Truncated: log.Truncated, Text: string(text)}, err)
 }

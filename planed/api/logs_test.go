@@ -64,7 +64,7 @@ func TestNewRunIsNotReadyBeforeItsProbes(t *testing.T) { // R15
 		{"instance=c; seq=1", `{"readiness":{}}`, wire.Ready},
 	} {
 		w.checkIn(w.id, w.key, c[0], c[1])
-		if m := w.api.view(w.row(w.id)); m.Readiness.State != c[2] || m.Accepting != (c[2] == wire.Ready) {
+		if m := w.api.machineView(w.row(w.id)); m.Readiness.State != c[2] || m.Accepting != (c[2] == wire.Ready) {
 			t.Errorf("%s: %s, accepting %t", c[0], m.Readiness.State, m.Accepting)
 		}
 	}

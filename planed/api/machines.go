@@ -13,57 +13,57 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func (a *API) view(r *machine.Row) wire.Machine {
+func (a *API) machineView(r *machine.Row) wire.Machine {
 	return r.View(a.Policy, a.Store.Epoch(), a.Now())
 }
 
-// id returns the machine ID in the path of the request.
-func (c *call) id() (string, error) {
+// machineID returns the machine ID in the path of the request.
+func (c *call) machineID() (string, error) {
 	id := c.r.PathValue("id")
 	if !wire.IsMachineID(id) {
-		return "", bad("%.64q is not a machine ID", id)
+		return "", badRequestf("%.64q is not a machine ID", id)
 	}
 	return id, nil
 }
 
-func (a *API) machine(c *call) error {
-	id, err := c.id()
+func (a *API) getMachine(c *call) error {
+	id, err := c.machineID()
 	if err != nil {
 		return err
 	}
 
 	r, err := a.Store.Machine(c.ctx(), id)
 	if err != nil {
-		return notFound(err, id)
+		return wrapMachineNotFound(err, id)
 	}
 
-	m := a.view(r)
+	m := a.machineView(r)
 	m.SealedAudienceKey = r.SealedAudienceKey()
-	a.reportPolling(c, id)
-	return c.answer(m)
+	a.setPollingHeader(c, id)
+	return c.respond(m)
 }
 
-func notFound(err error, id string) error {
+func wrapMachineNotFound(err error, id string) error {
 	if errors.Is(err, store.ErrNotFound) {
-		return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "there is no machine " + id}}
+		return &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "there is no machine " + id}}
 	}
 	return err
 }
 
-// admit handles POST /v1/machines. The request contains only the digests of the machine's credential and
+// admitMachine handles POST /v1/machines. The request contains only the digests of the machine's credential and
 // installation ID, so the plane cannot leak either secret.
-func (a *API) admit(c *call, req wire.AdmitRequest) error {
+func (a *API) admitMachine(c *call, req wire.AdmitRequest) error {
 	inst, err := secret.ParseDigest(req.InstallationDigest)
 	if err != nil || inst.IsZero() {
-		return bad("installation_digest must be 64 hexadecimal digits")
+		return badRequestf("installation_digest must be 64 hexadecimal digits")
 	}
 
 	cred, err := secret.ParseDigest(req.CredentialDigest)
 	if err != nil || cred.IsZero() {
-		return bad("credential_digest must be 64 hexadecimal digits")
+		return badRequestf("credential_digest must be 64 hexadecimal digits")
 	}
 	if cred == (secret.Text{}).Digest() || inst == (secret.Text{}).Digest() {
-		return bad("a digest in the request is the SHA-256 of an empty secret") // R24
+		return badRequestf("a digest in the request is the SHA-256 of an empty secret") // R24
 	}
 
 	if req.Name != "" {
@@ -76,14 +76,14 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return err
 	}
 	if req.Scope != "" && req.Scope != "user" && req.Scope != "system" {
-		return bad("scope must be user or system, not %.64q", req.Scope)
+		return badRequestf("scope must be user or system, not %.64q", req.Scope)
 	}
 	if req.ServiceManager != "" && wire.CheckName(req.ServiceManager) != nil {
-		return bad("service_manager: %s", wire.ErrName)
+		return badRequestf("service_manager: %s", wire.ErrName)
 	}
 
 	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLifetime.Seconds() {
-		return bad("expires_s must be from 0 to %.0f", wire.MaxAdmissionLifetime.Seconds())
+		return badRequestf("expires_s must be from 0 to %.0f", wire.MaxAdmissionLifetime.Seconds())
 	}
 
 	var expires time.Time
@@ -96,44 +96,44 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return err
 	}
 
-	again, err := a.formerIdentity(req.AgainAs)
+	again, err := a.parseFormerIdentity(req.AgainAs)
 	if err != nil {
 		return err
 	}
 	if again != nil && req.ExpiresS != 0 {
-		return bad("cannot use again with expires_s")
+		return badRequestf("cannot use again with expires_s")
 	}
 
-	by, err := a.touched(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
+	by, err := a.verifyTouch(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
 
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
-		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, Again: again,
+		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, FormerIdentity: again,
 	}, a.Now())
 	if err != nil {
 		return err
 	}
 
 	r := did.Row
-	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admission(did.Outcome), Name: r.Name, Owner: r.Owner}
-	answer.JoinToken = !joinToken.IsZero() && did.Outcome == machinecred.Made
+	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admissionOutcomeName(did.Outcome), Name: r.Name, Owner: r.Owner}
+	answer.JoinToken = !joinToken.IsZero() && did.Outcome == machinecred.AdmitNew
 	if !answer.JoinToken {
-		answer.Gate = a.gateValue()
+		answer.Gate = a.currentGateToken()
 	}
 
-	return c.answer(answer)
+	return c.respond(answer)
 }
 
-func admission(o machinecred.Admission) string {
+func admissionOutcomeName(o machinecred.AdmitOutcome) string {
 	switch o {
-	case machinecred.Made:
+	case machinecred.AdmitNew:
 		return wire.AdmitNew
-	case machinecred.Replaced:
+	case machinecred.AdmitReplaced:
 		return wire.AdmitReplaced
-	case machinecred.Same:
+	case machinecred.AdmitUnchanged:
 		return wire.AdmitSame
 	default:
 		return wire.AdmitLiving
@@ -142,7 +142,7 @@ func admission(o machinecred.Admission) string {
 
 func checkName(name string) error {
 	if err := naming.CheckName(name); err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 	return nil
 }
@@ -152,119 +152,119 @@ func checkLabels(set map[string]string, remove []string) error {
 		return naming.ErrTooManyLabels
 	}
 	if err := naming.CheckLabels(set); err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 
 	for _, k := range remove {
 		if wire.CheckName(k) != nil {
-			return bad("label %.64q: %s", k, wire.ErrName)
+			return badRequestf("label %.64q: %s", k, wire.ErrName)
 		}
 		if _, ok := set[k]; ok {
-			return bad("label %s cannot be both set and removed in one request", k)
+			return badRequestf("label %s cannot be both set and removed in one request", k)
 		}
 	}
 
 	return nil
 }
 
-// edit applies a change to the machine named in the request path.
-func (a *API) edit(c *call, ch store.Change) (*machine.Row, error) {
-	id, err := c.id()
+// editMachine applies a change to the machine named in the request path.
+func (a *API) editMachine(c *call, ch store.Change) (*machine.Row, error) {
+	id, err := c.machineID()
 	if err != nil {
 		return nil, err
 	}
 
-	ch.By, ch.At = c.by(), a.Now()
+	ch.By, ch.At = c.requester(), a.Now()
 	if ch.Transfer != nil {
-		if ch.By, err = a.vouched(c); err != nil {
+		if ch.By, err = a.verifySignedChange(c); err != nil {
 			return nil, err
 		}
 	}
 
 	r, err := a.Store.Edit(c.ctx(), id, ch)
-	return r, notFound(err, id)
+	return r, wrapMachineNotFound(err, id)
 }
 
-func (a *API) editAndShow(c *call, ch store.Change) error {
-	r, err := a.edit(c, ch)
+func (a *API) editAndRespond(c *call, ch store.Change) error {
+	r, err := a.editMachine(c, ch)
 	if err != nil {
 		return err
 	}
-	return c.answer(a.view(r))
+	return c.respond(a.machineView(r))
 }
 
-func (a *API) remove(c *call) error {
-	r, err := a.edit(c, store.Change{Delete: true})
+func (a *API) deleteMachine(c *call) error {
+	r, err := a.editMachine(c, store.Change{Delete: true})
 	if err != nil {
 		return err
 	}
-	return c.answer(wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}})
+	return c.respond(wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}})
 }
 
-func (a *API) rename(c *call, req wire.RenameRequest) error {
+func (a *API) renameMachine(c *call, req wire.RenameRequest) error {
 	if err := checkName(req.Name); err != nil {
 		return err
 	}
-	return a.editAndShow(c, store.Change{Rename: &req.Name})
+	return a.editAndRespond(c, store.Change{Rename: &req.Name})
 }
 
-// transfer handles POST /v1/machines/{id}/transfer.
-func (a *API) transfer(c *call, req wire.TransferRequest) error {
+// transferMachine handles POST /v1/machines/{id}/transfer.
+func (a *API) transferMachine(c *call, req wire.TransferRequest) error {
 	if err := wire.CheckName(req.To); err != nil {
-		return bad("to: %s", err)
+		return badRequestf("to: %s", err)
 	}
-	return a.editAndShow(c, store.Change{Transfer: &req.To, KeepOrders: req.KeepOrders})
+	return a.editAndRespond(c, store.Change{Transfer: &req.To, KeepOrders: req.KeepOrders})
 }
 
-func (a *API) label(c *call, req wire.LabelRequest) error {
+func (a *API) labelMachine(c *call, req wire.LabelRequest) error {
 	if err := checkLabels(req.Set, req.Remove); err != nil {
 		return err
 	}
-	return a.editAndShow(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.Remove}})
+	return a.editAndRespond(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.Remove}})
 }
 
-// maxAge is the maximum value of the request field "older_than_s".
-const maxAge = 100 * 365 * 24 * time.Hour
+// maxOlderThan is the maximum value of the request field "older_than_s".
+const maxOlderThan = 100 * 365 * 24 * time.Hour
 
 // requestScopes maps each kind of request to the scope that a token needs for it.
 var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
 
-// ask handles POST /v1/machines/{id}/requests.
-func (a *API) ask(c *call, req wire.AskRequest) error {
+// addMachineRequest handles POST /v1/machines/{id}/requests.
+func (a *API) addMachineRequest(c *call, req wire.AskRequest) error {
 	scope, ok := requestScopes[req.Kind]
 	if !ok {
-		return bad("kind must be probe, logs or rotate, not %.64q", req.Kind)
+		return badRequestf("kind must be probe, logs or rotate, not %.64q", req.Kind)
 	}
-	if c.who.Kind == "token" && !allowed(&Route{Who: Scoped, Scopes: []string{scope}}, c.who) {
+	if c.principal.Kind == "token" && !mayUseRoute(&Route{Caller: Scoped, Scopes: []string{scope}}, c.principal) {
 		return errForbidden
 	}
 	if req.Lines < 0 || req.Lines > wire.MaxLogLines {
-		return bad("lines must be from 0 to %d", wire.MaxLogLines)
+		return badRequestf("lines must be from 0 to %d", wire.MaxLogLines)
 	}
 
 	if req.Lines > 0 && req.Kind != wire.RequestLogs {
-		return bad(`"lines" can be used only if "kind" is "logs"`)
+		return badRequestf(`"lines" can be used only if "kind" is "logs"`)
 	}
 
 	older := req.OlderThanS
-	if !(older >= 0 && older <= maxAge.Seconds()) {
-		return bad("older_than_s must be from 0 to %g", maxAge.Seconds())
+	if !(older >= 0 && older <= maxOlderThan.Seconds()) {
+		return badRequestf("older_than_s must be from 0 to %g", maxOlderThan.Seconds())
 	}
 	if older > 0 && req.Kind != wire.RequestRotate {
-		return bad(`"older_than_s" can be used only if "kind" is "rotate"`)
+		return badRequestf(`"older_than_s" can be used only if "kind" is "rotate"`)
 	}
 
 	kind, err := machine.ParseKind(req.CredentialKind)
 	switch {
 	case err != nil:
-		return bad("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
+		return badRequestf("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
 	case kind != machinecred.NoKind && req.Kind != wire.RequestRotate:
-		return bad(`"credential_kind" can be used only if "kind" is "rotate"`)
+		return badRequestf(`"credential_kind" can be used only if "kind" is "rotate"`)
 	case kind == machinecred.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}
 
-	return a.editAndShow(c, store.Change{
-		Ask: &machine.Request{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
+	return a.editAndRespond(c, store.Change{
+		Request: &machine.Request{Kind: req.Kind, LogLines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
 	})
 }

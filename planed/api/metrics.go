@@ -19,30 +19,30 @@ import (
 // metrics are the counters of the plane. No label contains a machine, a person or
 // an address.
 type metrics struct {
-	registry       *prometheus.Registry
-	checkIns       [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Validity
-	checkInsFailed prometheus.Counter
-	staged         prometheus.Counter
-	confirmed      prometheus.Counter
-	shed           prometheus.Counter
-	unknown        prometheus.Counter
-	requests       *prometheus.CounterVec
-	refusals       *prometheus.CounterVec
-	ahead          prometheus.Observer // skew of machine clocks that are ahead
-	behind         prometheus.Observer
-	gateRefused    prometheus.Counter
+	registry           *prometheus.Registry
+	checkIns           [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Validity
+	checkInsFailed     prometheus.Counter
+	rotationsStaged    prometheus.Counter
+	rotationsConfirmed prometheus.Counter
+	requestsShed       prometheus.Counter
+	unknownRoute       prometheus.Counter
+	requests           *prometheus.CounterVec
+	refusals           *prometheus.CounterVec
+	skewAhead          prometheus.Observer // skew of machine clocks that are ahead
+	skewBehind         prometheus.Observer
+	gateRefused        prometheus.Counter
 	// Requests that still use the old gate token during a rotation, from machines and from unknown callers.
-	retiringMachine, retiringUnknown prometheus.Counter
+	retiringGateMachine, retiringGateUnknown prometheus.Counter
 
-	rotations    *steps // nil until the first rotation engine is registered
+	rotations    *rotationCollector // nil until the first rotation engine is registered
 	certificates struct{ issued, refused prometheus.Counter }
 	orders       orderCounters
 	uploads      struct{ stored, ignored, refused prometheus.Counter }
 }
 
-// codes lists all error codes. Their counters are initialized to 0 at startup, because Prometheus does not
+// errorCodes lists all error codes. Their counters are initialized to 0 at startup, because Prometheus does not
 // count the first value of a new series as an increase.
-var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, wire.CodeBusy, wire.CodeBadRequest, wire.CodeTooLarge,
+var errorCodes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, wire.CodeBusy, wire.CodeBadRequest, wire.CodeTooLarge,
 	wire.CodeNotFound, wire.CodeForbidden, wire.CodeConflict, wire.CodeDeleted, wire.CodeInternal, wire.CodeTouchRequired, wire.CodeSignatureRequired,
 	wire.CodeTooManyOrders}
 
@@ -64,11 +64,11 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use.",
 	}, []string{"step"})
 
-	m.staged, m.confirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
+	m.rotationsStaged, m.rotationsConfirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
 	certificates := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_certificates_total", Help: "Requests for machine certificates, by result."}, []string{"result"})
 	m.certificates.issued, m.certificates.refused = certificates.WithLabelValues("issued"), certificates.WithLabelValues("refused")
-	m.shed = prometheus.NewCounter(prometheus.CounterOpts{
+	m.requestsShed = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_requests_shed_total", Help: "Requests refused with 503 because too many were running."})
 	m.requests = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_requests_total", Help: "Requests, by route and status."}, []string{"route", "status"})
@@ -76,19 +76,19 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 		Name: "fleet_gate_refused_total", Help: "Requests with a missing or wrong gate token."})
 	retiring := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_gate_retiring_uses_total", Help: "Uses of the retiring gate token, by authenticated machines and by unknown callers."}, []string{"caller"})
-	m.retiringMachine, m.retiringUnknown = retiring.WithLabelValues("machine"), retiring.WithLabelValues("unknown")
-	m.unknown = m.requests.WithLabelValues("unknown", "404")
+	m.retiringGateMachine, m.retiringGateUnknown = retiring.WithLabelValues("machine"), retiring.WithLabelValues("unknown")
+	m.unknownRoute = m.requests.WithLabelValues("unknown", "404")
 
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_refusals_total", Help: "Refused requests, by error code."}, []string{"code"})
-	for _, code := range codes {
+	for _, code := range errorCodes {
 		m.refusals.WithLabelValues(code)
 	}
 
 	skew := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "fleet_clock_skew_seconds", Help: "Clock difference between a machine and the plane, at each accepted check-in.",
 		Buckets: []float64{0.1, 1, 10, 60, 600, 3600, 86400, 30 * 86400, 365 * 86400}}, []string{"way"})
-	m.ahead, m.behind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
+	m.skewAhead, m.skewBehind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
 	orders := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_orders_total", Help: "Orders that were submitted and claimed, and the states that machines reported."}, []string{"event"})
 	m.orders = orderCounters{vec: orders, submitted: orders.WithLabelValues("submitted"), claimed: orders.WithLabelValues("claimed")}
@@ -108,14 +108,14 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
-	m.registry.MustRegister(orders, uploads, &openOrders{st}, checkIns, m.checkInsFailed, rotations, certificates, &pending{st, p},
-		&expiries{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
+	m.registry.MustRegister(orders, uploads, &openOrdersCollector{st}, checkIns, m.checkInsFailed, rotations, certificates, &pendingRotationsCollector{st, p},
+		&certExpiryCollector{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.requestsShed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &storeStatsCollector{st, now})
 	return m
 }
 
-// stats collects the store's statistics. It reads them all at once, so that they are consistent.
-type stats struct {
+// storeStatsCollector collects the store's statistics. It reads them all at once, so that they are consistent.
+type storeStatsCollector struct {
 	store store.Store
 	now   func() time.Time
 }
@@ -152,13 +152,13 @@ var statGauges = []struct {
 		}},
 }
 
-func (*stats) Describe(ch chan<- *prometheus.Desc) {
+func (*storeStatsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, g := range statGauges {
 		ch <- g.desc
 	}
 }
 
-func (c *stats) Collect(ch chan<- prometheus.Metric) {
+func (c *storeStatsCollector) Collect(ch chan<- prometheus.Metric) {
 	s, now := c.store.Stats(), c.now()
 	for _, g := range statGauges {
 		ch <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, g.value(s, now))
@@ -173,10 +173,10 @@ type orderCounters struct {
 	stops, emptyClaims prometheus.Counter
 }
 
-func (c orderCounters) reported(state string) { c.vec.WithLabelValues(state).Inc() }
+func (c orderCounters) countReport(state string) { c.vec.WithLabelValues(state).Inc() }
 
-// openOrders collects metrics on unfinished orders.
-type openOrders struct{ store store.Store }
+// openOrdersCollector collects metrics on unfinished orders.
+type openOrdersCollector struct{ store store.Store }
 
 var (
 	openOrdersDesc = prometheus.NewDesc("fleet_orders",
@@ -184,18 +184,21 @@ var (
 	orderBytesDesc = prometheus.NewDesc("fleet_order_bytes", "Total encrypted size of all unfinished orders.", nil, nil)
 )
 
-func (*openOrders) Describe(ch chan<- *prometheus.Desc) { ch <- openOrdersDesc; ch <- orderBytesDesc }
+func (*openOrdersCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- openOrdersDesc
+	ch <- orderBytesDesc
+}
 
-func (c *openOrders) Collect(ch chan<- prometheus.Metric) {
+func (c *openOrdersCollector) Collect(ch chan<- prometheus.Metric) {
 	n := c.store.CountOrders()
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Waiting), wire.OrderWaiting)
 	ch <- prometheus.MustNewConstMetric(openOrdersDesc, prometheus.GaugeValue, float64(n.Claimed), wire.OrderClaimed)
 	ch <- prometheus.MustNewConstMetric(orderBytesDesc, prometheus.GaugeValue, float64(n.Bytes))
 }
 
-// pending collects metrics on pending credential rotations. It reads all states at once, so that the numbers
+// pendingRotationsCollector collects metrics on pending credential rotations. It reads all states at once, so that the numbers
 // are consistent.
-type pending struct {
+type pendingRotationsCollector struct {
 	store  store.Store
 	policy machine.Policy
 }
@@ -204,26 +207,26 @@ var pendingDesc = prometheus.NewDesc("fleet_rotations_pending",
 	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep checking in but do not finish the rotation (stuck).",
 	[]string{"state"}, nil)
 
-func (*pending) Describe(ch chan<- *prometheus.Desc) { ch <- pendingDesc }
+func (*pendingRotationsCollector) Describe(ch chan<- *prometheus.Desc) { ch <- pendingDesc }
 
-func (c *pending) Collect(ch chan<- prometheus.Metric) {
-	n := c.store.Rotations(c.policy)
+func (c *pendingRotationsCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.store.PendingRotations(c.policy)
 	for state, count := range map[string]int{"requested": n.Requested, "staged": n.Staged, "stuck": n.Stuck} {
 		ch <- prometheus.MustNewConstMetric(pendingDesc, prometheus.GaugeValue, float64(count), state)
 	}
 }
 
-// rotates registers the metrics of a rotation engine. Register all engines before the first scrape.
-func (m *metrics) rotates(e *rotation.Engine, now func() time.Time) {
+// registerRotation registers the metrics of a rotation engine. Register all engines before the first scrape.
+func (m *metrics) registerRotation(e *rotation.Engine, now func() time.Time) {
 	if m.rotations == nil {
-		m.rotations = &steps{now: now}
+		m.rotations = &rotationCollector{now: now}
 		m.registry.MustRegister(m.rotations)
 	}
 	m.rotations.engines = append(m.rotations.engines, e)
 }
 
-// steps is a Prometheus collector that reports the progress of each rotation engine.
-type steps struct {
+// rotationCollector is a Prometheus collector that reports the progress of each rotation engine.
+type rotationCollector struct {
 	engines []*rotation.Engine
 	now     func() time.Time
 }
@@ -241,21 +244,21 @@ var (
 		"The version that machines should hold.", []string{"kind"}, nil)
 )
 
-func (*steps) Describe(ch chan<- *prometheus.Desc) {
+func (*rotationCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{stepDesc, stepAgeDesc, ageDesc, stragglersDesc, versionDesc} {
 		ch <- d
 	}
 }
 
-func (c *steps) Collect(ch chan<- prometheus.Metric) {
+func (c *rotationCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	for _, e := range c.engines {
-		c.collect(ctx, ch, e)
+		c.collectEngine(ctx, ch, e)
 	}
 }
 
-func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rotation.Engine) {
+func (c *rotationCollector) collectEngine(ctx context.Context, ch chan<- prometheus.Metric, e *rotation.Engine) {
 	kind := e.Kind
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{kind}, labels...)...)
@@ -270,8 +273,8 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 	in, stepAge, age, behind := wire.RotationIdle, 0.0, 0.0, 0
 	if s.Running() {
 		in = s.Run.Step
-		stepAge, age = c.now().Sub(s.Run.StepAt).Seconds(), c.now().Sub(s.Run.StartedAt).Seconds()
-		tally, err := e.Store.Tally(ctx, kind, s.Moved, s.Excluded())
+		stepAge, age = c.now().Sub(s.Run.StepStartedAt).Seconds(), c.now().Sub(s.Run.StartedAt).Seconds()
+		tally, err := e.Store.TallyMachines(ctx, kind, s.HasTargetValue, s.Excluded())
 		if err != nil {
 			return
 		}
@@ -289,12 +292,12 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 	gauge(stepAgeDesc, stepAge)
 	gauge(ageDesc, age)
 	gauge(stragglersDesc, float64(behind))
-	gauge(versionDesc, float64(s.Target()))
+	gauge(versionDesc, float64(s.TargetVersion()))
 }
 
-// expiries collects the remaining lifetimes of machine certificates. If all machines renew their certificates
+// certExpiryCollector collects the remaining lifetimes of machine certificates. If all machines renew their certificates
 // in time, no certificate has much less than half of its lifetime left.
-type expiries struct {
+type certExpiryCollector struct {
 	store    store.Store
 	lifetime time.Duration
 	now      func() time.Time
@@ -309,14 +312,14 @@ var (
 		6 * time.Hour, 8 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour}
 )
 
-func (*expiries) Describe(ch chan<- *prometheus.Desc) {
+func (*certExpiryCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- expiriesDesc
 	ch <- overdueDesc
 }
 
-func (c *expiries) Collect(ch chan<- prometheus.Metric) {
+func (c *certExpiryCollector) Collect(ch chan<- prometheus.Metric) {
 	overdue := min(time.Hour, c.lifetime/3)
-	n, err := c.store.Certificates(c.now(), append(slices.Clone(expiryBounds), overdue))
+	n, err := c.store.CertificateLifetimes(c.now(), append(slices.Clone(expiryBounds), overdue))
 	if err != nil {
 		return
 	}
@@ -327,7 +330,7 @@ func (c *expiries) Collect(ch chan<- prometheus.Metric) {
 	for i, b := range expiryBounds {
 		buckets[b.Seconds()] = n.CountByBound[i]
 	}
-	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.LeftS, buckets)
+	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.TotalSecondsLeft, buckets)
 }
 
 // routeCounters are the counters of a route, one for each status. The counter for
@@ -338,7 +341,7 @@ type routeCounters struct {
 	route string
 }
 
-func (m *metrics) route(rt *Route) routeCounters {
+func (m *metrics) countersFor(rt *Route) routeCounters {
 	name := rt.Method + " " + rt.Path
 	return routeCounters{m.requests.WithLabelValues(name, "200"), m.requests, name}
 }
@@ -347,15 +350,15 @@ func (c routeCounters) refused(status int) prometheus.Counter {
 	return c.vec.WithLabelValues(c.route, strconv.Itoa(status))
 }
 
-// skewed records the difference between a machine's clock and the plane's. It ignores check-ins that report no
+// observeClockSkew records the difference between a machine's clock and the plane's. It ignores check-ins that report no
 // time.
-func (m *metrics) skewed(machine, now time.Time) {
+func (m *metrics) observeClockSkew(machine, now time.Time) {
 	if machine.IsZero() {
 		return
 	}
 	if off := machine.Sub(now).Seconds(); off >= 0 {
-		m.ahead.Observe(off)
+		m.skewAhead.Observe(off)
 	} else {
-		m.behind.Observe(-off)
+		m.skewBehind.Observe(-off)
 	}
 }

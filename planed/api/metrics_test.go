@@ -15,7 +15,7 @@ import (
 func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	line := func(code, n string) string { return `fleet_refusals_total{code="` + code + `"} ` + n + "\n" }
-	for _, code := range codes {
+	for _, code := range errorCodes {
 		if out := w.metrics(); !strings.Contains(out, line(code, "0")) {
 			t.Errorf("%s has no counter before it happens", code)
 		}
@@ -32,12 +32,12 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	w.checkIn(w.id, w.key, mark, `{}`)                                                   // revoked
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")                        // deleted
 	w.do("GET", wire.PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb", w.creds["owner"], "") // not_found
-	w.clock.Advance(rightschange.Recent)
+	w.clock.Advance(rightschange.RecentLoginWindow)
 	w.do("POST", wire.PathPersons, w.creds["owner"], `{"name":"mo","role":"member"}`) // refused with the code signature_required
 
 	out := w.metrics()
-	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(codes) {
-		t.Errorf("there are counters for %d codes, but %d had one before they happened", counted, len(codes))
+	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(errorCodes) {
+		t.Errorf("there are counters for %d codes, but %d had one before they happened", counted, len(errorCodes))
 	}
 
 	for code, n := range map[string]string{

@@ -15,23 +15,23 @@ import (
 // maxCandidates is the maximum number of machines in the answer to an ambiguous name or prefix.
 const maxCandidates = 100
 
-// match resolves a MACHINE argument from the fleet CLI and adds the matching machines to doc. A complete ID
+// resolveMachineArg resolves a MACHINE argument from the fleet CLI and adds the matching machines to doc. A complete ID
 // matches only that machine. Any other argument is tried first as an exact name, and then as the prefix of a
 // name or ID, unless it is a retired name.
-func (a *API) match(c *call, f filter, doc *wire.Machines) error {
+func (a *API) resolveMachineArg(c *call, f machineFilter, doc *wire.Machines) error {
 	if wire.IsMachineID(f.match) {
 		r, err := a.Store.Machine(c.ctx(), f.match)
 		if errors.Is(err, store.ErrNotFound) {
 			return nil
 		}
-		if err == nil && f.Selects(r, a.Store.Epoch()) {
-			doc.Machines = append(doc.Machines, a.view(r))
+		if err == nil && f.Matches(r, a.Store.Epoch()) {
+			doc.Machines = append(doc.Machines, a.machineView(r))
 		}
 		return err
 	}
 
 	sel := f.Selection
-	keys, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
+	keys, retired, err := a.findByName(c.ctx(), &sel, f.match, true, maxCandidates)
 	doc.NameRetired = retired
 
 	switch {
@@ -50,24 +50,24 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		doc.MoreMatches = max(0, stats.All-maxCandidates)
 	}
 
-	slices.SortFunc(keys, byID)
+	slices.SortFunc(keys, compareByID)
 	return a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {
-		doc.Machines = append(doc.Machines, a.view(r))
+		doc.Machines = append(doc.Machines, a.machineView(r))
 		return nil
 	})
 }
 
-// named finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
+// findByName finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
 // instead. A retired name is never a prefix, because a job that still uses it would act on another machine. On return,
 // sel contains the name or prefix filter of the last search.
-func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (keys []wire.MachineSortKey, retired bool, err error) {
+func (a *API) findByName(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (keys []wire.MachineSortKey, retired bool, err error) {
 	sel.Name = word
 	keys, err = a.Store.FindMachines(ctx, *sel, wire.MachineSortKey{}, limit)
 	if err != nil || len(keys) > 0 || !orPrefix {
 		return keys, false, err
 	}
 
-	retired, err = a.Store.IsRetired(ctx, word)
+	retired, err = a.Store.IsNameRetired(ctx, word)
 	if err != nil || retired {
 		return nil, retired, err
 	}
@@ -77,14 +77,14 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 	return keys, false, err
 }
 
-// resolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
-const resolveBody = 700 << 10
+// maxResolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
+const maxResolveBody = 700 << 10
 
-// resolve handles POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the
+// resolveNames handles POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the
 // whole index.
-func (a *API) resolve(c *call, req wire.ResolveRequest) error {
+func (a *API) resolveNames(c *call, req wire.ResolveRequest) error {
 	if len(req.Words) > wire.MaxResolve {
-		return bad(`"words" must have at most %d elements`, wire.MaxResolve)
+		return badRequestf(`"words" must have at most %d elements`, wire.MaxResolve)
 	}
 
 	above := c.r.URL.Query().Get("list_above")
@@ -101,25 +101,25 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 
 	for _, word := range req.Words {
 		if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
-			return bad("%.64q is not a machine ID or name", word)
+			return badRequestf("%.64q is not a machine ID or name", word)
 		}
 	}
 
 	number, err := strconv.ParseInt(above, 10, 64)
 	if above != "" && (err != nil || !req.Signers) {
-		return bad(`"list_above" must be a number and requires "signers"`)
+		return badRequestf(`"list_above" must be a number and requires "signers"`)
 	}
 
-	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
+	return a.streamArray(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
 		for _, word := range req.Words {
 			var sel store.Selection
 			keys := []wire.MachineSortKey{{ID: word}}
 			if !wire.IsMachineID(word) {
-				keys, _, err = a.named(c.ctx(), &sel, word, !wire.HasMachineIDPrefix(word), 2)
+				keys, _, err = a.findByName(c.ctx(), &sel, word, !wire.HasMachineIDPrefix(word), 2)
 			}
 			if err == nil && len(keys) == 1 {
 				err = a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {
-					found := wire.ResolvedWord{Word: word, Machine: a.view(r)}
+					found := wire.ResolvedWord{Word: word, Machine: a.machineView(r)}
 					if req.Signers {
 						found.Signers = r.ReportedSigners()
 						found.Signers.AgeS = found.Machine.LastCheckAgeS
@@ -139,8 +139,8 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	})
 }
 
-// names handles GET /v1/names.
-func (a *API) names(c *call) error {
+// completeNames handles GET /v1/names.
+func (a *API) completeNames(c *call) error {
 	return c.writeCompletions(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
 		// Start at "-" to skip unnamed machines: it sorts after the empty name and before all others.
 		keys, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachineSortKey{Name: "-"}, limit)
@@ -151,16 +151,16 @@ func (a *API) names(c *call) error {
 	})
 }
 
-// labels handles GET /v1/labels.
-func (a *API) labels(c *call) error { return c.writeCompletions(a.Store.Labels) }
+// completeLabels handles GET /v1/labels.
+func (a *API) completeLabels(c *call) error { return c.writeCompletions(a.Store.Labels) }
 
 // writeCompletions sends the words that start with the "prefix" query parameter, in sorted order.
 func (c *call) writeCompletions(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
 	var prefix string
 	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 	words, err := find(c.ctx(), prefix, wire.MaxPage+1)
 	first := slices.Compact(words[:min(len(words), wire.MaxPage)])
-	return c.answerOr(wire.Words{Schema: wire.SchemaWords, More: len(words) > wire.MaxPage, Words: append([]string{}, first...)}, err)
+	return c.respondOrFail(wire.Words{Schema: wire.SchemaWords, More: len(words) > wire.MaxPage, Words: append([]string{}, first...)}, err)
 }

@@ -13,11 +13,11 @@ const maxRootsHeader = 128
 // warnOfOldRoot records which roots a job trusts. It warns the job only after a rotation, which could still be aborted.
 func (a *API) warnOfOldRoot(c *call) {
 	roots := c.r.Header.Get(wire.HeaderRoots)
-	if c.who.Kind != "token" || a.Trust == nil || len(roots) > maxRootsHeader {
+	if c.principal.Kind != "token" || a.Trust == nil || len(roots) > maxRootsHeader {
 		return
 	}
-	a.Store.TokenTrusts(c.with, roots)
-	if a.Trust.Outdates(roots) && !a.Trust.Now().Changing {
+	a.Store.RecordTokenRoots(c.credentialDigest, roots)
+	if a.Trust.IsClientOutdated(roots) && !a.Trust.Target().IsRotating {
 		c.w.Header().Set(wire.HeaderRootReplaced, "true")
 	}
 }
@@ -26,8 +26,8 @@ func (a *API) warnOfOldRoot(c *call) {
 func (a *API) oldRootTokens(c *call) (names []string, err error) {
 	tokens, err := a.Store.Tokens(c.ctx())
 	for _, t := range tokens {
-		visible := c.who.Role == wire.RoleOwner || c.who.Person == t.Owner
-		if visible && a.Now().Before(t.ExpiresAt) && a.Trust.Outdates(t.Roots) {
+		visible := c.principal.Role == wire.RoleOwner || c.principal.Person == t.Owner
+		if visible && a.Now().Before(t.ExpiresAt) && a.Trust.IsClientOutdated(t.Roots) {
 			names = append(names, t.Name)
 		}
 	}

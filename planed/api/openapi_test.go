@@ -118,10 +118,10 @@ func describeShortCheckIn(out *openapi3.Operation) {
 
 func describeCaller(rt Route, out *openapi3.Operation) {
 	tag, anyOf := "people", openapi3.SecurityRequirements{{"session": {}}}
-	switch rt.Who {
+	switch rt.Caller {
 	case Public:
 		tag, anyOf = "public", anyOf[:0]
-	case Machine, Sleeper:
+	case Machine, UngatedMachine:
 		tag, anyOf[0] = "machines", openapi3.SecurityRequirement{"machine": {}}
 	case Enrolling:
 		if tag, anyOf[0] = "machines", (openapi3.SecurityRequirement{}); rt.Path == wire.PathEnrollPoll {
@@ -135,11 +135,11 @@ func describeCaller(rt Route, out *openapi3.Operation) {
 	case Scoped:
 		out.Description = "A token needs the scope " + strings.Join(rt.Scopes, " or ") + "."
 		fallthrough
-	case AnyOne:
+	case SessionOrToken:
 		anyOf = append(anyOf, openapi3.SecurityRequirement{"token": {}})
 	}
 
-	if rt.Who.gated() {
+	if rt.Caller.needsGateToken() {
 		anyOf[0].Authenticate("gate")
 	}
 	out.Tags, out.Security = []string{tag}, &anyOf

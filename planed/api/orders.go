@@ -29,29 +29,29 @@ func isDigest(s string) bool {
 func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	switch {
 	case !wire.IsMachineID(s.Machine):
-		return bad("%.64q is not a machine ID", s.Machine)
+		return badRequestf("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.ID):
-		return bad("%.64q is not an order ID", s.ID)
+		return badRequestf("%.64q is not an order ID", s.ID)
 	case !isDigest(s.ContentDigest), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
-		return bad(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
+		return badRequestf(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
-		return bad(`"sealed" must be encrypted with age`)
+		return badRequestf(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
-		return bad("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+		return badRequestf("the encrypted order is %d bytes long (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
 	case !s.Basis.WithinLimits():
-		return bad(`the order's "basis" is too long`)
+		return badRequestf(`the order's "basis" is too long`)
 	case s.Window.Check() != nil:
-		return bad(`"window" must have the form 02:00-04:00`)
+		return badRequestf(`"window" must have the form 02:00-04:00`)
 	case s.Relay && !s.Repair:
-		return bad(`"meeting" requires "repair"`)
+		return badRequestf(`"meeting" requires "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):
-		return bad("a repair order cannot wait for other orders")
+		return badRequestf("a repair order cannot wait for other orders")
 	case !s.NotBefore.IsZero() && (s.NotBefore.Unix() < 0 || !s.NotBefore.Before(s.ExpiresAt.Time)):
-		return bad(`"not_before" must be between 1970 and the expiry of the order`)
+		return badRequestf(`"not_before" must be between 1970 and the expiry of the order`)
 	case !now.Before(s.ExpiresAt.Time):
-		return bad("the order has expired: it was valid until %s, and the time on the plane is %s", s.ExpiresAt, wire.Time{Time: now})
+		return badRequestf("the order has expired: it was valid until %s, and the time on the plane is %s", s.ExpiresAt, wire.Time{Time: now})
 	case s.ExpiresAt.Sub(now) > wire.MaxOrderLifetime+time.Hour: // allow an extra hour in case the submitter's clock is fast
-		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLifetime/(24*time.Hour)))
+		return badRequestf("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLifetime/(24*time.Hour)))
 	}
 
 	return nil
@@ -61,7 +61,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 // because the machine itself decides whose signatures it accepts (R37).
 func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 	if s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero() {
-		return bad(`only %s accepts "in_turn", "repair", "not_before" and "window"`, wire.PathBatches)
+		return badRequestf(`only %s accepts "in_turn", "repair", "not_before" and "window"`, wire.PathBatches)
 	}
 
 	now := a.Now()
@@ -69,24 +69,24 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 		return err
 	}
 
-	o, created, err := a.Store.SubmitOrder(c.ctx(), &s, c.by(), now)
+	o, created, err := a.Store.SubmitOrder(c.ctx(), &s, c.requester(), now)
 	if err != nil {
-		return refusedOrder(err, s.Machine, s.ID)
+		return wrapOrderError(err, s.Machine, s.ID)
 	}
 	if created {
 		a.metrics.orders.submitted.Inc()
 	}
 
-	return a.showOrder(c, o)
+	return a.writeOrder(c, o)
 }
 
-func (a *API) showOrder(c *call, o *order.Order) error {
+func (a *API) writeOrder(c *call, o *order.Order) error {
 	views, err := a.orderViews(c, []*order.Order{o})
 	if err != nil {
 		return err
 	}
 	views[0].Schema = wire.SchemaOrder
-	return c.answer(views[0])
+	return c.respond(views[0])
 }
 
 // orderViews converts orders to their wire form. It reads all their machines at once.
@@ -102,16 +102,16 @@ func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, er
 		return nil, err
 	}
 
-	now, opened := a.Now(), a.Store.Epoch().Opened
+	now, opened := a.Now(), a.Store.Epoch().OpenedAt
 	views := make([]wire.OrderRecord, len(orders))
 	for i, o := range orders {
 		switch r := rows[o.Machine]; {
 		case r == nil:
 			views[i] = o.View(nil, "", now, opened)
 		case r.Deleted != nil:
-			views[i] = o.View(nil, r.Gone().Name, now, opened)
+			views[i] = o.View(nil, r.DeletedView().Name, now, opened)
 		default:
-			m := a.view(r)
+			m := a.machineView(r)
 			views[i] = o.View(&m, m.Name, now, opened)
 		}
 	}
@@ -119,8 +119,8 @@ func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, er
 	return views, nil
 }
 
-// ordersPage is the maximum number of orders in one answer.
-const ordersPage = 500
+// ordersPageSize is the maximum number of orders in one answer.
+const ordersPageSize = 500
 
 // bindQuery stores each query parameter in its field. It refuses unknown and repeated parameters.
 func bindQuery(q url.Values, fields map[string]*string) error {
@@ -150,7 +150,7 @@ func parseQueryTime(name, value string) (time.Time, error) {
 }
 
 func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
-	f := store.OrderFilter{Limit: ordersPage}
+	f := store.OrderFilter{Limit: ordersPageSize}
 	var since, endedSince, failed, unresolved, relays, after string
 	err := bindQuery(q, map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter,
 		"batch": &f.Batch, "failed": &failed, "unresolved": &unresolved, "meetings": &relays, "since": &since, "ended_since": &endedSince, "after": &after})
@@ -202,15 +202,15 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	return f, nil
 }
 
-// orders handles GET /v1/orders.
-func (a *API) orders(c *call) error {
+// listOrders handles GET /v1/orders.
+func (a *API) listOrders(c *call) error {
 	f, err := parseOrderFilter(c.r.URL.Query())
 	if err != nil {
-		return bad("%s", err)
+		return badRequestf("%s", err)
 	}
 
 	f.Now = a.Now()
-	all, next, err := a.Store.Orders(c.ctx(), f, c.by())
+	all, next, err := a.Store.Orders(c.ctx(), f, c.requester())
 	if err != nil {
 		return err
 	}
@@ -221,41 +221,41 @@ func (a *API) orders(c *call) error {
 	}
 
 	out.Orders, err = a.orderViews(c, all)
-	return c.answerOr(out, err)
+	return c.respondOrFail(out, err)
 }
 
 // orderPath returns the machine ID and the order ID from the path of the request.
 func (c *call) orderPath() (machine, id string, err error) {
 	machine, id = c.r.PathValue("machine"), c.r.PathValue("id")
 	if !wire.IsMachineID(machine) {
-		return "", "", bad("%.64q is not a machine ID", machine)
+		return "", "", badRequestf("%.64q is not a machine ID", machine)
 	}
 	if !wire.IsOrderID(id) {
-		return "", "", bad("%.64q is not an order ID", id)
+		return "", "", badRequestf("%.64q is not an order ID", id)
 	}
 	return machine, id, nil
 }
 
-func noOrder(machine, id string) error {
-	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "machine " + machine + " has no order " + id}}
+func errNoOrder(machine, id string) error {
+	return &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "machine " + machine + " has no order " + id}}
 }
 
-// order handles GET /v1/orders/{machine}/{id}.
-func (a *API) order(c *call) error {
+// getOrder handles GET /v1/orders/{machine}/{id}.
+func (a *API) getOrder(c *call) error {
 	machine, id, err := c.orderPath()
 	if err != nil {
 		return err
 	}
 
-	all, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Machine: machine, ID: id, Limit: 1, Now: a.Now()}, c.by())
+	all, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Machine: machine, ID: id, Limit: 1, Now: a.Now()}, c.requester())
 	if err != nil {
 		return err
 	}
 	if len(all) == 0 {
-		return noOrder(machine, id)
+		return errNoOrder(machine, id)
 	}
 
-	return a.showOrder(c, all[0])
+	return a.writeOrder(c, all[0])
 }
 
 // cancelOrder handles POST /v1/orders/{machine}/{id}/cancel.
@@ -271,39 +271,39 @@ func (a *API) cancelOrder(c *call) error {
 		code = wire.OrderOutdated
 	}
 
-	o, err := a.Store.CancelOrder(c.ctx(), machine, id, code, c.by(), a.Now())
+	o, err := a.Store.CancelOrder(c.ctx(), machine, id, code, c.requester(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
-		return noOrder(machine, id)
+		return errNoOrder(machine, id)
 	}
 	if err != nil {
-		return refusedOrder(err, machine, id)
+		return wrapOrderError(err, machine, id)
 	}
 
-	return a.showOrder(c, o)
+	return a.writeOrder(c, o)
 }
 
 // dismissOrders handles POST /v1/orders/dismissals.
 func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
 	switch {
 	case d.All && d.Submitter+d.Batch != "":
-		return bad(`cannot use "all" with "submitter" or "batch"`)
+		return badRequestf(`cannot use "all" with "submitter" or "batch"`)
 	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.Batch)):
-		return bad(`without "all", "submitter" must be a user name and "batch" a batch ID`)
+		return badRequestf(`without "all", "submitter" must be a user name and "batch" a batch ID`)
 	case d.Machine != "" && !wire.IsMachineID(d.Machine):
-		return bad("%.64q is not a machine ID", d.Machine)
+		return badRequestf("%.64q is not a machine ID", d.Machine)
 	}
-	n, err := a.Store.DismissOrders(c.ctx(), d, c.by(), a.Now())
-	return c.answerOr(wire.Dismissed{Schema: wire.SchemaDismissed, Orders: n}, err)
+	n, err := a.Store.DismissOrders(c.ctx(), d, c.requester(), a.Now())
+	return c.respondOrFail(wire.Dismissed{Schema: wire.SchemaDismissed, Orders: n}, err)
 }
 
-// refusedOrder converts a store error from submitting or cancelling an order into an API error with a hint.
-func refusedOrder(err error, machine, id string) error {
-	r := &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict}}
+// wrapOrderError converts a store error from submitting or cancelling an order into an API error with a hint.
+func wrapOrderError(err error, machine, id string) error {
+	r := &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict}}
 	switch {
-	case errors.As(err, new(*order.FullError)):
+	case errors.As(err, new(*order.QueueFullError)):
 		r.detail.Code = wire.CodeTooManyOrders
 		r.detail.Hint = "list the waiting orders with fleet order ls --machine " + machine + " --state waiting, and cancel those that are no longer needed"
-	case errors.Is(err, order.ErrTaken):
+	case errors.Is(err, order.ErrIDTaken):
 		r.detail.Hint = "see the existing order with fleet order show " + machine + "/" + id + ", or choose another ID"
 	case errors.Is(err, order.ErrInBatch):
 		r.detail.Hint = "list the machine's orders with fleet order ls --machine " + machine + ", or choose another ID"
@@ -311,7 +311,7 @@ func refusedOrder(err error, machine, id string) error {
 		r.detail.Hint = "stop it with fleet order cancel --running " + machine + "/" + id +
 			", or find its session with fleet sessions " + machine + " and stop it with fleet kill"
 	case !errors.Is(err, order.ErrEnded):
-		return notFound(err, machine)
+		return wrapMachineNotFound(err, machine)
 	}
 
 	r.detail.Message = err.Error()
@@ -320,12 +320,12 @@ func refusedOrder(err error, machine, id string) error {
 
 // machineRequest identifies the machine that sent a request about its orders or its log.
 func (a *API) machineRequest(c *call) store.MachineRequest {
-	id, by := a.caller(c.r)
-	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.Current()}
+	id, by := a.identifyMachine(c.r)
+	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.CurrentInterval()}
 }
 
-// maxHave is the maximum length of OrderClaim.HaveOrders, and also of OrderClaim.BusyWorkspaces.
-const maxHave = 64
+// maxClaimListLen is the maximum length of OrderClaim.HaveOrders, and also of OrderClaim.BusyWorkspaces.
+const maxClaimListLen = 64
 
 // claimOrder handles POST /v1/orders/claim.
 func (a *API) claimOrder(c *call) error {
@@ -333,14 +333,14 @@ func (a *API) claimOrder(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if len(req.HaveOrders) > maxHave || len(req.BusyWorkspaces) > maxHave {
-		return bad(`"have" and "busy" can have at most %d elements`, maxHave)
+	if len(req.HaveOrders) > maxClaimListLen || len(req.BusyWorkspaces) > maxClaimListLen {
+		return badRequestf(`"have" and "busy" can have at most %d elements`, maxClaimListLen)
 	}
 	if len(req.Stopped) > wire.MaxStops {
-		return bad(`"stopped" can have at most %d elements`, wire.MaxStops)
+		return badRequestf(`"stopped" can have at most %d elements`, wire.MaxStops)
 	}
 
-	if err := a.verifyStore(c.ctx()); err != nil {
+	if err := a.checkForRollback(c.ctx()); err != nil {
 		return err
 	}
 
@@ -350,13 +350,13 @@ func (a *API) claimOrder(c *call) error {
 		return err
 	}
 
-	a.usedBy(c, from.Machine, did.Validity)
+	a.attributeRetiringUse(c, from.Machine, did.Validity)
 	if err := validityError(did.Validity, from.Machine); err != nil {
 		return err
 	}
 
-	c.freshReceipt = did.NeedsReceipt
-	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
+	c.needsFreshReceipt = did.NeedsReceipt
+	out := wire.OrderOffer{More: did.HasMore, NextS: did.NextPollIn.Seconds(), SupportsBatches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
 	}
@@ -370,11 +370,11 @@ func (a *API) claimOrder(c *call) error {
 		out.LeaseS = order.Lease.Seconds()
 	}
 
-	return c.answer(out)
+	return c.respond(out)
 }
 
 // renewOrder handles POST /v1/orders/{id}/renew.
-func (a *API) renewOrder(c *call) error { return a.takeReport(c, nil) }
+func (a *API) renewOrder(c *call) error { return a.applyOrderReport(c, nil) }
 
 // reportOrder handles POST /v1/orders/{id}/state.
 func (a *API) reportOrder(c *call) error {
@@ -386,28 +386,28 @@ func (a *API) reportOrder(c *call) error {
 	switch r.State {
 	case wire.OrderWaiting, wire.OrderRefused:
 		if r.Code == "" {
-			return bad("a report with the state %s needs a code", r.State)
+			return badRequestf("a report with the state %s needs a code", r.State)
 		}
 	case wire.OrderDone:
 		if r.Exit == nil {
-			return bad("a report with the state %s needs an exit code", r.State)
+			return badRequestf("a report with the state %s needs an exit code", r.State)
 		}
 	case wire.OrderRunning, wire.OrderInterrupted:
 	default:
-		return bad("%.64q is not a state that a machine can report", r.State)
+		return badRequestf("%.64q is not a state that a machine can report", r.State)
 	}
 
-	return a.takeReport(c, &r)
+	return a.applyOrderReport(c, &r)
 }
 
-func (a *API) takeReport(c *call, r *wire.OrderReport) error {
-	if r != nil && !a.Replica.OthersHave(wire.FeatureProofs) { // see features
+func (a *API) applyOrderReport(c *call, r *wire.OrderReport) error {
+	if r != nil && !a.Replica.PeersSupport(wire.FeatureProofs) { // see features
 		r.Proof = wire.ResultProof{}
 	}
 
 	id := c.r.PathValue("id")
 	if !wire.IsOrderID(id) {
-		return bad("%.64q is not an order ID", id)
+		return badRequestf("%.64q is not an order ID", id)
 	}
 
 	from := a.machineRequest(c)
@@ -416,7 +416,7 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 		return err
 	}
 
-	a.usedBy(c, from.Machine, did.Validity)
+	a.attributeRetiringUse(c, from.Machine, did.Validity)
 	if err := validityError(did.Validity, from.Machine); err != nil {
 		return err
 	}
@@ -424,16 +424,16 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 	var out wire.OrderLease
 	if o := did.Order; o != nil {
 		if did.Changed {
-			a.metrics.orders.reported(o.State)
+			a.metrics.orders.countReport(o.State)
 		}
 		if !o.Ended() && o.State != wire.OrderWaiting {
 			out.LeaseS = order.Lease.Seconds()
-			out.RenewS = o.Renewal(did.Interval).Seconds()
+			out.RenewS = o.RenewalInterval(did.Interval).Seconds()
 		}
 		if left := o.Extra.Return.UpAt.Sub(from.At); left > 0 {
 			out.CheckInS = left.Seconds()
 		}
 	}
 
-	return c.answer(out)
+	return c.respond(out)
 }

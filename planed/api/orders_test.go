@@ -23,7 +23,7 @@ func submission(machine, id string, expires time.Time) *wire.OrderSubmission {
 		Sealed: append(append([]byte{}, sealedPrefix...), id...)}
 }
 
-// as sends body as JSON, with the credential w.creds[who]. It decodes a successful answer into out.
+// as sends body as JSON, with the credential w.creds[principal]. It decodes a successful answer into out.
 func (w *world) as(who, method, path string, body, out any) int {
 	w.t.Helper()
 	text := ""
@@ -165,7 +165,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	key := "SHA256:" + base64.RawStdEncoding.EncodeToString(make([]byte, 32))
 	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{
-		By:     machine.By{Actor: "local:test", Owner: true},
+		By:     machine.Requester{Actor: "local:test", IsOwner: true},
 		At:     w.clock.Now(),
 		Name:   "member",
 		AddKey: &store.Key{Fingerprint: key, Key: "k"},
@@ -203,7 +203,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
 	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
-		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
+		Header: wire.CheckHeader{Instance: "a", Seq: 1}, BodyDigest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 		}})

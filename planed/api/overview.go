@@ -10,26 +10,28 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// overview handles GET /v1/overview.
-func (a *API) overview(c *call) error { return c.answerOr(a.wholeOverview(c.ctx(), c.by())) }
+// getOverview handles GET /v1/overview.
+func (a *API) getOverview(c *call) error {
+	return c.respondOrFail(a.wholeOverview(c.ctx(), c.requester()))
+}
 
-func (a *API) wholeOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
-	return a.gather(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring, a.addSessions)
+func (a *API) wholeOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
+	return a.buildOverview(ctx, by, a.addMachines, a.addOrders, a.addRotations, a.addExpiring, a.addSessions)
 }
 
 // ServerOverview returns the part of the overview that is about the server itself, and about keys.
-func (a *API) ServerOverview(ctx context.Context, by machine.By) (wire.Overview, error) {
-	return a.gather(ctx, by)
+func (a *API) ServerOverview(ctx context.Context, by machine.Requester) (wire.Overview, error) {
+	return a.buildOverview(ctx, by)
 }
 
 // NotifierOverview leaves out orders and certificates, which the notifier follows by itself.
 func (a *API) NotifierOverview(ctx context.Context) (wire.Overview, error) {
-	return a.gather(ctx, machine.By{Owner: true}, a.addMachines, a.addRotations)
+	return a.buildOverview(ctx, machine.Requester{IsOwner: true}, a.addMachines, a.addRotations)
 }
 
-// gather returns the facts about the server, with further parts.
-func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.Context, machine.By, *wire.Overview) error) (wire.Overview, error) {
-	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
+// buildOverview returns the facts about the server, with further parts.
+func (a *API) buildOverview(ctx context.Context, by machine.Requester, parts ...func(context.Context, machine.Requester, *wire.Overview) error) (wire.Overview, error) {
+	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.recentGateRefusals(), CannotWrite: a.Store.Stats().WriteError != ""}
 	if a.AddHostFacts != nil {
 		a.AddHostFacts(&doc)
 	}
@@ -47,13 +49,13 @@ func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.C
 	return doc, nil
 }
 
-func (a *API) finder(by machine.By) attention.Finder {
+func (a *API) attentionFinder(by machine.Requester) attention.Finder {
 	return attention.Finder{Orders: a.Store, Policy: a.Policy, By: by, Now: a.Now()}
 }
 
-func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview) error {
-	finder := a.finder(by)
-	all := a.selection()
+func (a *API) addMachines(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
+	finder := a.attentionFinder(by)
+	all := a.selectAll()
 	all.Now = finder.Now
 
 	stats, err := a.Store.MachineStats(ctx, all, "")
@@ -85,8 +87,8 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 	return err
 }
 
-func (a *API) addOrders(ctx context.Context, by machine.By, doc *wire.Overview) error {
-	finder := a.finder(by)
+func (a *API) addOrders(ctx context.Context, by machine.Requester, doc *wire.Overview) error {
+	finder := a.attentionFinder(by)
 	var err error
 	doc.FailedOrders, doc.FailedBatches, err = finder.FailedBatches(ctx, a.Store)
 	if err != nil {
@@ -96,19 +98,19 @@ func (a *API) addOrders(ctx context.Context, by machine.By, doc *wire.Overview) 
 	return err
 }
 
-func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview) error {
+func (a *API) addRotations(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
 	doc.Stragglers = map[string]int{}
-	for _, kind := range slices.Sorted(maps.Keys(a.engines)) {
+	for _, kind := range slices.Sorted(maps.Keys(a.rotationEngines)) {
 		s, err := a.Store.RotationState(ctx, kind)
 		if err != nil {
 			return err
 		}
-		if s.Revived() {
+		if s.AcceptsRetiredValue() {
 			doc.UndoneRotations = append(doc.UndoneRotations, kind)
 		}
 
 		if s.Running() {
-			tally, err := a.Store.Tally(ctx, kind, s.Moved, s.Excluded())
+			tally, err := a.Store.TallyMachines(ctx, kind, s.HasTargetValue, s.Excluded())
 			if err != nil {
 				return err
 			}
@@ -119,9 +121,9 @@ func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview
 	return nil
 }
 
-func (a *API) addSessions(ctx context.Context, _ machine.By, doc *wire.Overview) error {
-	selection := a.selection()
-	selection.Blocker = machine.TermSessions
+func (a *API) addSessions(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
+	selection := a.selectAll()
+	selection.Blocker = machine.SessionsIndexCode
 	selection.Presence = wire.Present
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)
 	for _, key := range found {

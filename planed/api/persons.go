@@ -20,7 +20,7 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 		CreatedAt: wire.Time{Time: p.CreatedAt}, LastLogin: wire.TimeOf(p.LastLogin), Sessions: p.Sessions,
 		Keys: make([]wire.PersonKey, 0, len(p.Keys)), Tokens: p.Tokens,
 	}
-	if v.Tokens == nil || (!c.by().Owner && p.Name != c.who.Person) {
+	if v.Tokens == nil || (!c.requester().IsOwner && p.Name != c.principal.Person) {
 		v.Tokens = []string{}
 	}
 
@@ -33,8 +33,8 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 	return v
 }
 
-// persons handles GET /v1/persons.
-func (a *API) persons(c *call) error {
+// listPersons handles GET /v1/persons.
+func (a *API) listPersons(c *call) error {
 	all, waiting, err := a.Store.Persons(c.ctx(), a.Now())
 	if err != nil {
 		return err
@@ -49,20 +49,20 @@ func (a *API) persons(c *call) error {
 		out.Invitations = append(out.Invitations, wire.Invitation{Name: i.Person, Role: i.Role, By: i.By, ExpiresAt: wire.Time{Time: i.ExpiresAt}})
 	}
 
-	return c.answer(out)
+	return c.respond(out)
 }
 
 // personName returns the person's name from the request path.
 func (c *call) personName() (string, error) {
 	name := c.r.PathValue("name")
 	if err := wire.CheckName(name); err != nil {
-		return "", bad("name: %s", err)
+		return "", badRequestf("name: %s", err)
 	}
 	return name, nil
 }
 
-// person handles GET /v1/persons/{name}.
-func (a *API) person(c *call) error {
+// getPerson handles GET /v1/persons/{name}.
+func (a *API) getPerson(c *call) error {
 	name, err := c.personName()
 	if err != nil {
 		return err
@@ -78,18 +78,18 @@ func (a *API) person(c *call) error {
 			continue
 		}
 		v := c.personView(p)
-		n, err := a.ownedBy(c, name)
+		n, err := a.countOwnedMachines(c, name)
 		if err != nil {
 			return err
 		}
 		v.Schema, v.Machines = wire.SchemaPerson, &n
-		return c.answer(v)
+		return c.respond(v)
 	}
 
-	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no person " + name}}
+	return &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no person " + name}}
 }
 
-func (a *API) ownedBy(c *call, person string) (int, error) {
+func (a *API) countOwnedMachines(c *call, person string) (int, error) {
 	stats, err := a.Store.MachineStats(c.ctx(), store.Selection{Owner: person}, "")
 	return stats.All, err
 }
@@ -106,20 +106,20 @@ func (a *API) unlockPerson(c *call) error {
 // older planes ignore that route's body and would unlock the person without removing any keys.
 func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if req.Since.IsZero() {
-		return bad(`"since" is missing`)
+		return badRequestf(`"since" is missing`)
 	}
 	if req.Since.After(a.Now().Add(time.Minute)) {
-		return bad(`the time in "since" is in the future`)
+		return badRequestf(`the time in "since" is in the future`)
 	}
 	if len(req.KeepKeys) > store.MaxKeys {
-		return bad(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
+		return badRequestf(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
 	}
-	return a.changePerson(c, store.PersonChange{Unlock: true, Since: req.Since.Time, Keep: req.KeepKeys}, wire.PersonUnlocked)
+	return a.changePerson(c, store.PersonChange{Unlock: true, RevokeSince: req.Since.Time, KeepKeys: req.KeepKeys}, wire.PersonUnlocked)
 }
 
 func checkRole(role string) error {
 	if !wire.IsRole(role) {
-		return bad("role must be owner, operator or member, not %.64q", role)
+		return badRequestf("role must be owner, operator or member, not %.64q", role)
 	}
 	return nil
 }
@@ -143,13 +143,13 @@ func (a *API) addKey(c *call, req wire.KeyRequest) error {
 	if err != nil {
 		return err
 	}
-	return a.changePerson(c, store.PersonChange{AddKey: &store.Key{Fingerprint: key.Fingerprint, Key: key.Authorized}}, wire.PersonKeyAdded)
+	return a.changePerson(c, store.PersonChange{AddKey: &store.Key{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey}}, wire.PersonKeyAdded)
 }
 
 func (a *API) removeKey(c *call) error {
 	fp := c.r.PathValue("fingerprint")
 	if !strings.HasPrefix(fp, "SHA256:") || len(fp) > 64 {
-		return bad("the key must be given by its fingerprint, SHA256:…")
+		return badRequestf("the key must be given by its fingerprint, SHA256:…")
 	}
 	return a.changePerson(c, store.PersonChange{RemoveKey: fp}, wire.PersonKeyRemoved)
 }
@@ -160,7 +160,7 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 		return err
 	}
 
-	if ch.By, err = a.vouched(c); err != nil {
+	if ch.By, err = a.verifySignedChange(c); err != nil {
 		return err
 	}
 
@@ -178,19 +178,19 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 
 	out.CancelledOrders = did.Orders
 	if !ch.Lock && !ch.Remove && len(did.Distrusted) == 0 {
-		return c.answer(out)
+		return c.respond(out)
 	}
 
-	err = a.leftWith(c, name, did.Distrusted, &out)
-	return c.answerOr(out, err)
+	err = a.addRemainingAccess(c, name, did.Distrusted, &out)
+	return c.respondOrFail(out, err)
 }
 
 // maxSignerOn is the maximum length of PersonChanged.SignerOn.
 const maxSignerOn = 1000
 
-// leftWith adds two facts to the response "out": how many machines a locked or removed person still owns, and
+// addRemainingAccess adds two facts to the response "out": how many machines a locked or removed person still owns, and
 // which machines still accept orders signed with one of the given keys.
-func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonChanged) error {
+func (a *API) addRemainingAccess(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
 			out.Machines++

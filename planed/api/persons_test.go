@@ -114,7 +114,7 @@ func (w *world) touch(k ssh.Signer, namespace string, msg func(nonce string) []b
 func (w *world) giveKey(person string, k ssh.Signer) {
 	w.t.Helper()
 	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{
-		By:     machine.By{Actor: "person:owner", Person: "owner", Owner: true},
+		By:     machine.Requester{Actor: "person:owner", Person: "owner", IsOwner: true},
 		At:     w.clock.Now(),
 		Name:   person,
 		AddKey: &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)},
@@ -138,7 +138,7 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 		}
 
 		w.giveKey("member", others)
-		w.clock.Advance(rightschange.Youth)
+		w.clock.Advance(rightschange.NewKeyWaitPeriod)
 		inst, cred := secret.New("").Digest().Hex(), secret.New("fm_").Digest().Hex()
 		subject := func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(inst, cred)) }
 

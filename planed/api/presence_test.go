@@ -25,7 +25,7 @@ func TestOutageKeepsPresence(t *testing.T) { // R9, R19
 	}
 	running := `{"lifecycle":{"state":"running"}}`
 	w.checkIn(silent, silentKey, "instance=b; seq=1", running)
-	w.clock.Advance(policy.Silence() + time.Second)
+	w.clock.Advance(policy.AbsenceTimeout() + time.Second)
 	w.checkIn(w.id, w.key, "instance=a; seq=1", running)
 	expect("before the outage", w.id, wire.Present, wire.LifecycleRunning)
 	expect("before the outage", silent, wire.Absent, wire.LifecycleUnknown) // R12
@@ -36,6 +36,6 @@ func TestOutageKeepsPresence(t *testing.T) { // R9, R19
 	expect("after the outage", w.id, wire.Present, wire.LifecycleRunning)
 	expect("after the outage", silent, wire.Absent, wire.LifecycleUnknown)
 
-	w.clock.Advance(policy.Silence() + time.Second)
+	w.clock.Advance(policy.AbsenceTimeout() + time.Second)
 	expect("long after the outage", w.id, wire.Absent, wire.LifecycleUnknown)
 }

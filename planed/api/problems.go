@@ -50,7 +50,7 @@ func (g *problemGauges) overview() (wire.Overview, error) {
 		return g.cached, nil
 	}
 
-	doc, err := g.api.wholeOverview(ctx, machine.By{Owner: true})
+	doc, err := g.api.wholeOverview(ctx, machine.Requester{IsOwner: true})
 	if err == nil {
 		g.cached = doc
 		g.expires = started.Add(20 * g.api.Now().Sub(started))

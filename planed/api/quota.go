@@ -28,70 +28,70 @@ import (
 // Admitting a machine thus adds more credit than it costs, so these buckets cannot limit admissions. Each
 // admission is therefore also charged to a second set of buckets with a fixed capacity.
 type quota struct {
-	now  func() time.Time
-	mu   sync.Mutex
-	full map[string]time.Time // when each bucket will be full again, by name
-	// machines is the peak fleet size. It is reset when all buckets are full. Bucket capacity is based on the
+	now             func() time.Time
+	mu              sync.Mutex
+	fullAtByAccount map[string]time.Time // when each bucket will be full again, by name
+	// peakMachines is the peak fleet size. It is reset when all buckets are full. Bucket capacity is based on the
 	// peak so that it does not shrink during a bulk deletion.
-	machines int
+	peakMachines int
 }
 
 const (
-	quotaLeast      = 10_000
+	minQuota        = 10_000
 	quotaPerMachine = 4
 )
 
-// account describes one rate-limit bucket.
-type account struct {
-	name  string
-	times int  // capacity, as a multiple of the capacity of a session's bucket
-	fixed bool // the capacity does not depend on the number of machines
+// quotaAccount describes one rate-limit bucket.
+type quotaAccount struct {
+	name           string
+	capacityFactor int  // capacity, as a multiple of the capacity of a session's bucket
+	fixedCapacity  bool // the capacity does not depend on the number of machines
 }
 
-// accounts returns the rate-limit buckets for a change made with a session or token, smallest first.
-func accounts(with secret.Digest, p store.Principal) []account {
+// changeAccounts returns the rate-limit buckets for a change made with a session or token, smallest first.
+func changeAccounts(with secret.Digest, p store.Principal) []quotaAccount {
 	all := loginAccounts(p.Key, p.Person)
 	if p.Key == "" {
 		all[0].name = "tokens of " + p.Person
 	}
-	return append([]account{{name: string(with[:]), times: 1}}, all...)
+	return append([]quotaAccount{{name: string(with[:]), capacityFactor: 1}}, all...)
 }
 
 // admissionAccounts returns the rate-limit buckets for a request that can admit a machine.
-func admissionAccounts(with secret.Digest, p store.Principal) []account {
-	all := accounts(with, p)
+func admissionAccounts(with secret.Digest, p store.Principal) []quotaAccount {
+	all := changeAccounts(with, p)
 	for _, a := range all {
-		all = append(all, account{"admissions of " + a.name, a.times, true})
+		all = append(all, quotaAccount{"admissions of " + a.name, a.capacityFactor, true})
 	}
 	return all
 }
 
 // loginAccounts returns the rate-limit buckets for a login.
-func loginAccounts(key, person string) []account {
-	return []account{{name: "key " + key, times: 10}, {name: "person " + person, times: 20}}
+func loginAccounts(key, person string) []quotaAccount {
+	return []quotaAccount{{name: "key " + key, capacityFactor: 10}, {name: "person " + person, capacityFactor: 20}}
 }
 
 // requestCost returns how many credits a request costs. A long body costs more, because the labels and names in it
 // end up in the audit log.
 func requestCost(body []byte) int { return 1 + len(body)>>10 }
 
-// take deducts one credit per change from each bucket. If any bucket has too little credit, take deducts
+// charge deducts one credit per change from each bucket. If any bucket has too little credit, charge deducts
 // nothing and returns how long the caller must wait. "machines" is the current size of the fleet.
-func (q *quota) take(changes, machines int, from []account) (wait time.Duration) {
+func (q *quota) charge(changes, machines int, from []quotaAccount) (wait time.Duration) {
 	now := q.now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.machines = max(q.machines, machines)
+	q.peakMachines = max(q.peakMachines, machines)
 	after := make([]time.Time, len(from))
 	for i, a := range from {
-		most := quotaLeast
-		if !a.fixed {
-			most = max(most, quotaPerMachine*q.machines)
+		most := minQuota
+		if !a.fixedCapacity {
+			most = max(most, quotaPerMachine*q.peakMachines)
 		}
 
-		last := now.Add(time.Duration(a.times*most) * time.Second)
-		full := q.full[a.name]
+		last := now.Add(time.Duration(a.capacityFactor*most) * time.Second)
+		full := q.fullAtByAccount[a.name]
 		switch {
 		case full.Before(now):
 			full = now
@@ -106,12 +106,12 @@ func (q *quota) take(changes, machines int, from []account) (wait time.Duration)
 	if wait > 0 {
 		return wait
 	}
-	if q.full == nil {
-		q.full = map[string]time.Time{}
+	if q.fullAtByAccount == nil {
+		q.fullAtByAccount = map[string]time.Time{}
 	}
 
 	for i, a := range from {
-		q.full[a.name] = after[i]
+		q.fullAtByAccount[a.name] = after[i]
 	}
 
 	return 0
@@ -122,12 +122,12 @@ func (q *quota) sweep() {
 	now := q.now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for name, full := range q.full {
+	for name, full := range q.fullAtByAccount {
 		if !full.After(now) {
-			delete(q.full, name)
+			delete(q.fullAtByAccount, name)
 		}
 	}
-	if len(q.full) == 0 {
-		q.machines = 0
+	if len(q.fullAtByAccount) == 0 {
+		q.peakMachines = 0
 	}
 }

@@ -20,27 +20,27 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 	q := quota{now: func() time.Time { return now }}
 	const machines = 50_000
 	dana := store.Principal{Person: "dana", Key: "SHA256:d"}
-	thief, person := accounts(secret.New("fs_").Digest(), dana), accounts(secret.New("fs_").Digest(), dana)
+	thief, person := changeAccounts(secret.New("fs_").Digest(), dana), changeAccounts(secret.New("fs_").Digest(), dana)
 	for i := range quotaPerMachine * machines {
-		if wait := q.take(1, machines, thief); wait != 0 {
+		if wait := q.charge(1, machines, thief); wait != 0 {
 			t.Fatalf("change %d must wait for %s", i, wait)
 		}
 	}
 
-	if wait := q.take(1, machines, thief); wait != time.Second {
+	if wait := q.charge(1, machines, thief); wait != time.Second {
 		t.Errorf("the next change must wait for %s", wait)
 	}
-	if wait := q.take(1, machines, person); wait != 0 {
+	if wait := q.charge(1, machines, person); wait != 0 {
 		t.Errorf("another session must wait for %s", wait)
 	}
 
 	now = now.Add(time.Second)
-	if wait := q.take(1, machines, thief); wait != 0 {
+	if wait := q.charge(1, machines, thief); wait != 0 {
 		t.Errorf("one second later, %s are left", wait)
 	}
 
-	if q.sweep(); len(q.full) != 3 {
-		t.Errorf("%d accounts are remembered, want those of the thief's session, the key and the person", len(q.full))
+	if q.sweep(); len(q.fullAtByAccount) != 3 {
+		t.Errorf("%d accounts are remembered, want those of the thief's session, the key and the person", len(q.fullAtByAccount))
 	}
 }
 
@@ -52,16 +52,16 @@ func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 	thief := admissionAccounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
 
 	machines := 0
-	for ; q.take(1, machines, thief) == 0; machines++ {
-		if machines > quotaLeast {
+	for ; q.charge(1, machines, thief) == 0; machines++ {
+		if machines > minQuota {
 			t.Fatal("one session can admit machines without end")
 		}
 	}
 
-	if machines != quotaLeast {
-		t.Errorf("one session can admit %d machines at once, want %d", machines, quotaLeast)
+	if machines != minQuota {
+		t.Errorf("one session can admit %d machines at once, want %d", machines, minQuota)
 	}
-	if wait := q.take(1, machines, thief[:3]); wait != 0 {
+	if wait := q.charge(1, machines, thief[:3]); wait != 0 {
 		t.Errorf("other changes must wait for %s", wait)
 	}
 }
@@ -69,9 +69,9 @@ func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 func TestSessionCanDeleteAllMachinesAtOnce(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	q := quota{now: func() time.Time { return now }}
-	from := accounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
+	from := changeAccounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
 	for machines := 50_000; machines > 0; machines-- {
-		if wait := q.take(1, machines, from); wait != 0 {
+		if wait := q.charge(1, machines, from); wait != 0 {
 			t.Fatalf("with %d machines left, the next deletion must wait for %s", machines, wait)
 		}
 	}
@@ -81,9 +81,9 @@ func TestSessionCanDeleteAllMachinesAtOnce(t *testing.T) {
 func TestLongChangesCountMore(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	used := func(body string) time.Duration {
-		w.api.quota.full = nil
+		w.api.quota.fullAtByAccount = nil
 		w.do("POST", wire.PathMachines+"/"+w.mine+"/labels", w.creds["member"], body)
-		return w.api.quota.full["person member"].Sub(w.clock.Now())
+		return w.api.quota.fullAtByAccount["person member"].Sub(w.clock.Now())
 	}
 	if short, long := used(`{"set":{"a":"b"}}`), used(`{"set":{"a":"b"}}`+strings.Repeat(" ", 10<<10)); short != time.Second || long != 11*time.Second {
 		t.Errorf("a short change costs %s and a long one %s", short, long)
@@ -142,9 +142,9 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 func spend(t *testing.T, q *quota, key, person string) {
 	t.Helper()
 	for n := 0; ; n++ {
-		wait := q.take(1, 1, accounts(secret.New("").Digest(), store.Principal{Key: key, Person: person}))
+		wait := q.charge(1, 1, changeAccounts(secret.New("").Digest(), store.Principal{Key: key, Person: person}))
 		switch {
-		case wait > 0 && n > 9*quotaLeast:
+		case wait > 0 && n > 9*minQuota:
 			return
 		case wait > 0:
 			t.Fatalf("change %d must wait for %s", n, wait)
@@ -154,7 +154,7 @@ func spend(t *testing.T, q *quota, key, person string) {
 
 func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.api.quota.full = map[string]time.Time{accounts(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
+	w.api.quota.fullAtByAccount = map[string]time.Time{changeAccounts(secret.FromString(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
 	old := w.creds["member"]
 	path := wire.PathMachines + "/" + w.mine
 	rename := func(who string) int {

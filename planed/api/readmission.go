@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// enrollAgain handles POST /v1/enroll/again (R57). It admits nothing and reads no machine, so its response reveals nothing.
+// requestReadmission handles POST /v1/enroll/again (R57). It admits nothing and reads no machine, so its response reveals nothing.
 //
 // It needs no gate token. The restore may have brought back an older one, which a forgotten machine cannot fetch.
-func (a *API) enrollAgain(c *call) error {
+func (a *API) requestReadmission(c *call) error {
 	var req wire.Readmission
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
@@ -33,10 +33,10 @@ func (a *API) enrollAgain(c *call) error {
 	r := enroll.Request{Installation: secret.FromString(string(whole)).Digest(), Poll: unknown, Readmission: &req,
 		At: now, ExpiresAt: now.Add(wire.ReadmissionLifetime)} // with an earlier expiry, a flood could hide its traces
 	if a.hasGateToken(c) { // all other callers count as one network, so a flood from them evicts their own requests first
-		r.From = a.failures.Network(c.r.RemoteAddr)
+		r.From = a.loginLimiter.NetworkDigest(c.r.RemoteAddr)
 	}
 
-	return c.answerOr(wire.ReadmissionAnswer{PlaneTime: now.UTC()}, a.Store.Enroll(c.ctx(), unknown, r))
+	return c.respondOrFail(wire.ReadmissionAnswer{PlaneTime: now.UTC()}, a.Store.Enroll(c.ctx(), unknown, r))
 }
 
 // hasGateToken reports whether the caller would pass the gate.
@@ -44,54 +44,54 @@ func (a *API) hasGateToken(c *call) bool {
 	if a.Gate == nil {
 		return true
 	}
-	_, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate))
+	_, ok := a.Gate.Verify(c.r.Header.Get(wire.HeaderGate))
 	return ok
 }
 
 // checkReadmission limits every field.
 func (a *API) checkReadmission(req wire.Readmission) error {
-	if _, err := a.formerIdentity(&req.FormerIdentity); err != nil {
+	if _, err := a.parseFormerIdentity(&req.FormerIdentity); err != nil {
 		return err
 	}
-	if _, err := digest("installation_digest", req.InstallationDigest); err != nil {
+	if _, err := parseDigest("installation_digest", req.InstallationDigest); err != nil {
 		return err
 	}
-	if _, err := digest("credential_digest", req.CredentialDigest); err != nil {
+	if _, err := parseDigest("credential_digest", req.CredentialDigest); err != nil {
 		return err
 	}
 
 	switch year := req.ExpiresAt.UTC().Year(); {
 	case len(req.Signature) != ed25519.SignatureSize:
-		return bad("signature must be %d bytes long", ed25519.SignatureSize)
+		return badRequestf("signature must be %d bytes long", ed25519.SignatureSize)
 	case year < 1970 || year > 9999:
-		return bad("expires_at is out of range")
+		return badRequestf("expires_at is out of range")
 	}
 	return nil
 }
 
-// readmissions handles GET /v1/enrollments/again.
-func (a *API) readmissions(c *call) error {
-	if !c.who.By(c.with).ManagesAll() {
+// listReadmissions handles GET /v1/enrollments/again.
+func (a *API) listReadmissions(c *call) error {
+	if !c.principal.AsActor(c.credentialDigest).ManagesAll() {
 		return errForbidden
 	}
 	requests, err := a.Store.Readmissions(c.ctx(), a.Now())
-	return c.answerOr(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), Crowded: len(requests) >= enroll.Relieved}, err)
+	return c.respondOrFail(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), Crowded: len(requests) >= enroll.PendingAfterEviction}, err)
 }
 
-// formerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.
-func (a *API) formerIdentity(f *wire.FormerIdentity) (_ *machine.FormerIdentity, err error) {
+// parseFormerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.
+func (a *API) parseFormerIdentity(f *wire.FormerIdentity) (_ *machine.FormerIdentity, err error) {
 	switch {
 	case f == nil:
 		return nil, nil
 	case !wire.IsMachineID(f.Machine):
-		return nil, bad("%.64q is not a machine ID", f.Machine)
+		return nil, badRequestf("%.64q is not a machine ID", f.Machine)
 	case f.Generation < 1 || f.Generation > math.MaxInt32:
-		return nil, bad("generation must be from 1 to %d", math.MaxInt32)
+		return nil, badRequestf("generation must be from 1 to %d", math.MaxInt32)
 	}
 
 	identity := &machine.FormerIdentity{ID: f.Machine, Generation: f.Generation}
 	if f.KeyDigest != "" {
-		identity.Key, err = digest("key_digest", f.KeyDigest)
+		identity.Key, err = parseDigest("key_digest", f.KeyDigest)
 	}
 	if a.MTLSURL == "" {
 		identity.Key = secret.Digest{}

@@ -11,23 +11,23 @@ import (
 // judgeReceipt runs before authentication, because a rollback may have removed the caller's credential or gate token.
 func (a *API) judgeReceipt(rt *Route, c *call) {
 	presented := c.r.Header[wire.HeaderReceipt]
-	if len(presented) != 1 || a.Rollback == nil {
+	if len(presented) != 1 || a.RollbackWatch == nil {
 		return
 	}
-	err := a.Rollback.Judge(c.ctx(), presented[0], "client")
-	if err == nil && rt.Who != Public && rt.Who != Enrolling {
-		c.receipts = a.Rollback
+	err := a.RollbackWatch.CheckReceipt(c.ctx(), presented[0], "client")
+	if err == nil && rt.Caller != Public && rt.Caller != Enrolling {
+		c.receipts = a.RollbackWatch
 	}
 }
 
-// giveReceipt must be called only for an authenticated caller. A user who changes something gets a receipt that covers the
+// setReceiptHeader must be called only for an authenticated caller. A user who changes something gets a receipt that covers the
 // change. Without a receipt, the caller keeps its previous one, so errors are ignored.
-func (c *call) giveReceipt() {
+func (c *call) setReceiptHeader() {
 	if c.receipts == nil {
 		return
 	}
 	issue := c.receipts.Receipt
-	if c.freshReceipt || (c.who.Kind != "" && c.r.Method != http.MethodGet) {
+	if c.needsFreshReceipt || (c.principal.Kind != "" && c.r.Method != http.MethodGet) {
 		issue = c.receipts.Refresh
 	}
 	if text, err := issue(c.ctx()); err == nil && text != c.r.Header.Get(wire.HeaderReceipt) {
@@ -35,15 +35,15 @@ func (c *call) giveReceipt() {
 	}
 }
 
-// verifyStore keeps a replica from handing out an order in the second between a failover and its next synchronization.
-func (a *API) verifyStore(ctx context.Context) error {
-	if a.Replica == nil || a.Rollback == nil {
+// checkForRollback keeps a replica from handing out an order in the second between a failover and its next synchronization.
+func (a *API) checkForRollback(ctx context.Context) error {
+	if a.Replica == nil || a.RollbackWatch == nil {
 		return nil
 	}
-	return a.Rollback.VerifyOwn(ctx)
+	return a.RollbackWatch.CheckOwnReceipt(ctx)
 }
 
-func (a *API) addRollback(ctx context.Context, _ machine.By, doc *wire.Overview) error {
+func (a *API) addRollback(ctx context.Context, _ machine.Requester, doc *wire.Overview) error {
 	timeline, err := a.Store.Timeline(ctx)
 	if r := timeline.Rollback; r != nil {
 		doc.Rollback = &wire.Rollback{NoticedAt: wire.Time{Time: r.NoticedAt}, HasLog: len(r.Logs) > 0}

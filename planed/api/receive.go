@@ -23,17 +23,17 @@ import (
 //     first.
 //   - The buffer of a body grows with the bytes that arrived, not with the length
 //     that was announced.
-//   - All incomplete bodies share one budget (see the bodies type).
+//   - All incomplete bodies share one budget (see bodyTracker).
 
 // largeBody is the body size above which the plane verifies a machine's credential before reading the body. A
 // check-in's body is usually much smaller, and reading it is cheaper than the extra lookup.
 const largeBody = 4 << 10
 
-// receive authenticates the caller as far as the headers allow, and then reads the body.
-func (a *API) receive(rt *Route, c *call) error {
-	c.complete = c.r.ContentLength == 0
-	if !rt.Who.own() {
-		if err := a.identify(rt, c); err != nil {
+// authenticateAndRead authenticates the caller as far as the headers allow, and then reads the body.
+func (a *API) authenticateAndRead(rt *Route, c *call) error {
+	c.bodyComplete = c.r.ContentLength == 0
+	if !rt.Caller.handlerAuthenticates() {
+		if err := a.authenticatePerson(rt, c); err != nil {
 			return err
 		}
 
@@ -41,19 +41,19 @@ func (a *API) receive(rt *Route, c *call) error {
 		// logout needs no slot, because somebody who has stolen the session may be holding all of its slots.
 		if rt.Path != wire.PathLogout {
 			var err error
-			if c.leave, err = a.slots.enter(c.ctx(), a.shares(c.with, c.who)); err != nil {
-				a.metrics.shed.Inc()
+			if c.releaseSlots, err = a.concurrency.acquire(c.ctx(), a.concurrencyLimits(c.credentialDigest, c.principal)); err != nil {
+				a.metrics.requestsShed.Inc()
 				return err
 			}
 		}
 	}
 
-	if c.complete {
+	if c.bodyComplete {
 		return nil
 	}
 
-	if (rt.Who == Machine || rt.Who == Sleeper) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
-		if id, by := a.caller(c.r); !a.Store.Known(id, by) {
+	if (rt.Caller == Machine || rt.Caller == UngatedMachine) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
+		if id, by := a.identifyMachine(c.r); !a.Store.KnowsCredential(id, by) {
 			if rt.Path == wire.PathCheckIn {
 				a.metrics.checkIns[machinecred.Unknown].Inc()
 			}
@@ -64,22 +64,22 @@ func (a *API) receive(rt *Route, c *call) error {
 	return a.readBody(c, rt.MaxBody)
 }
 
-// identify finds the person or token that sent the request, and checks that this caller is allowed
+// authenticatePerson finds the person or token that sent the request, and checks that this caller is allowed
 // to use the route.
-func (a *API) identify(rt *Route, c *call) error {
-	token, ok := bearer(c.r)
+func (a *API) authenticatePerson(rt *Route, c *call) error {
+	token, ok := bearerToken(c.r)
 	if !ok {
 		return errUnauthorized
 	}
 
-	c.with = token.Digest()
-	p, err := a.Store.Principal(c.ctx(), c.with, a.Now())
+	c.credentialDigest = token.Digest()
+	p, err := a.Store.Principal(c.ctx(), c.credentialDigest, a.Now())
 	if err := a.checkRestored(rt, p); err != nil {
 		return err
 	}
 
 	if expired, is := errors.AsType[*store.ExpiredTokenError](err); is {
-		c.announceEnd(expired.Token)
+		c.setTokenExpiryHeader(expired.Token)
 	}
 	if errors.Is(err, store.ErrNotFound) {
 		return errUnauthorized
@@ -88,15 +88,15 @@ func (a *API) identify(rt *Route, c *call) error {
 		return err
 	}
 
-	if !withinLimits(rt, p) {
+	if !passesRouteLimits(rt, p) {
 		return errLimited
 	}
-	if !allowed(rt, p) {
+	if !mayUseRoute(rt, p) {
 		return errForbidden
 	}
 
-	c.who = p
-	a.warnOfTokenEnd(c)
+	c.principal = p
+	a.warnOfTokenExpiry(c)
 	a.warnOfOldRoot(c)
 	return nil
 }
@@ -109,12 +109,12 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 	}
 
 	b := c.body[:0]
-	var in *incoming
+	var in *incomingBody
 	defer func() {
 		c.body = b
-		if in != nil && a.bodies.leave(in) {
-			c.complete, err = false, errShed
-			a.metrics.shed.Inc()
+		if in != nil && a.bodies.untrack(in) {
+			c.bodyComplete, err = false, errOverloaded
+			a.metrics.requestsShed.Inc()
 		}
 	}()
 
@@ -129,31 +129,31 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 		case int64(len(b)) > limit:
 			return errTooLarge
 		case err == io.EOF:
-			c.complete = true
+			c.bodyComplete = true
 			return nil
 		case err != nil:
-			return bad("the request body is incomplete")
+			return badRequestf("the request body is incomplete")
 		}
 
 		if in == nil {
-			in = a.bodies.enter(c.w)
+			in = a.bodies.track(c.w)
 		}
-		a.bodies.grew(in, n, cap(b))
+		a.bodies.recordProgress(in, n, cap(b))
 	}
 }
 
-// whole wraps a page handler so that it runs only after the entire body has arrived. Slow senders then cannot
+// withBufferedBody wraps a page handler so that it runs only after the entire body has arrived. Slow senders then cannot
 // exhaust the concurrency limit of the web pages.
-func (a *API) whole(page http.Handler) http.Handler {
+func (a *API) withBufferedBody(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
-			c := a.calls.Get().(*call)
-			defer a.release(c)
+			c := a.callPool.Get().(*call)
+			defer a.recycleCall(c)
 
 			c.w, c.r = w, r
 			if err := a.readBody(c, smallBody); err != nil {
 				abandonBody(w, r)
-				status, detail := a.explain(err)
+				status, detail := a.errorResponse(err)
 				setRetryAfter(w, status, err)
 				writeError(w, status, detail)
 				return
@@ -167,9 +167,9 @@ func (a *API) whole(page http.Handler) http.Handler {
 	})
 }
 
-// abandonFor is the maximum time for which net/http reads and discards the rest of a body after the answer. The
+// discardBodyTimeout is the maximum time for which net/http reads and discards the rest of a body after the answer. The
 // connection is not closed at once, because a client that is still sending could then lose the answer.
-const abandonFor = 5 * time.Second
+const discardBodyTimeout = 5 * time.Second
 
 // abandonBody must be called before answering a request whose body has not been fully read. Otherwise, net/http
 // would wait for the rest of the body before it sends the answer.
@@ -178,103 +178,103 @@ func abandonBody(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header()["Connection"] = closeHeader
-	http.NewResponseController(w).SetReadDeadline(time.Now().Add(abandonFor)) // ignore the error: the response writers in tests have no deadline
+	http.NewResponseController(w).SetReadDeadline(time.Now().Add(discardBodyTimeout)) // ignore the error: the response writers in tests have no deadline
 }
 
 const (
-	// unreadMost is the budget for the buffers of all incomplete bodies together, in bytes.
-	unreadMost = 16 << 20
-	// pace is the minimum expected transfer rate of a request body, in bytes per second (see the bodies type).
-	pace = 1 << 10
+	// bodyBudgetBytes is the budget for the buffers of all incomplete bodies together, in bytes.
+	bodyBudgetBytes = 16 << 20
+	// minBodyRate is the minimum expected transfer rate of a request body, in bytes per second (see bodyTracker).
+	minBodyRate = 1 << 10
 )
 
-// bodies tracks the request bodies that are still arriving. If their buffers together exceed the budget, the
+// bodyTracker tracks the request bodies that are still arriving. If their buffers together exceed the budget, the
 // plane abandons the slowest bodies and closes their connections.
 //
 // Slowness is measured as lag: how far a body has fallen behind a minimum transfer rate (the constant
 // "pace"). The lag grows as time passes and shrinks as bytes arrive, but never drops below zero. It therefore
 // stays small on a fast enough link, and grows if somebody sends all but the last byte at once and then
 // waits.
-type bodies struct {
-	most     int
-	now      func() time.Time
-	mu       sync.Mutex
-	buffered int
-	open     map[*incoming]struct{}
+type bodyTracker struct {
+	budgetBytes   int
+	now           func() time.Time
+	mu            sync.Mutex
+	bufferedBytes int
+	inFlight      map[*incomingBody]struct{}
 }
 
-// incoming tracks a request body that is still being received.
-type incoming struct {
-	w       http.ResponseWriter
-	size    int           // size of its buffer in bytes
-	lag     time.Duration // how far the transfer was behind the minimum rate at the last update
-	at      time.Time
-	givenUp bool
+// incomingBody tracks a request body that is still being received.
+type incomingBody struct {
+	w         http.ResponseWriter
+	size      int           // size of its buffer in bytes
+	lag       time.Duration // how far the transfer was behind the minimum rate at the last update
+	updatedAt time.Time
+	abandoned bool
 }
 
-func (in *incoming) lagAt(now time.Time) time.Duration { return in.lag + now.Sub(in.at) }
+func (in *incomingBody) lagAt(now time.Time) time.Duration { return in.lag + now.Sub(in.updatedAt) }
 
-func (b *bodies) enter(w http.ResponseWriter) *incoming {
-	in := &incoming{w: w, at: b.now()}
+func (b *bodyTracker) track(w http.ResponseWriter) *incomingBody {
+	in := &incomingBody{w: w, updatedAt: b.now()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.open == nil {
-		b.open = map[*incoming]struct{}{}
+	if b.inFlight == nil {
+		b.inFlight = map[*incomingBody]struct{}{}
 	}
-	b.open[in] = struct{}{}
+	b.inFlight[in] = struct{}{}
 	return in
 }
 
-// grew records that n more bytes arrived and that the buffer has grown to size bytes.
-func (b *bodies) grew(in *incoming, n, size int) {
+// recordProgress records that n more bytes arrived and that the buffer has grown to size bytes.
+func (b *bodyTracker) recordProgress(in *incomingBody, n, size int) {
 	now := b.now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if in.givenUp {
+	if in.abandoned {
 		return
 	}
 
-	in.lag = max(0, in.lagAt(now)-time.Duration(n)*time.Second/pace)
-	in.at = now
-	b.buffered += size - in.size
+	in.lag = max(0, in.lagAt(now)-time.Duration(n)*time.Second/minBodyRate)
+	in.updatedAt = now
+	b.bufferedBytes += size - in.size
 	in.size = size
-	if b.buffered > b.most {
-		b.relieve(now)
+	if b.bufferedBytes > b.budgetBytes {
+		b.abandonSlowest(now)
 	}
 }
 
-// relieve abandons the slowest bodies. Sorting all bodies is expensive, so each call frees a sixteenth of the
+// abandonSlowest abandons the slowest bodies. Sorting all bodies is expensive, so each call frees a sixteenth of the
 // memory budget to keep calls rare. The caller holds b.mu.
-func (b *bodies) relieve(now time.Time) {
-	all := make([]*incoming, 0, len(b.open))
-	for in := range b.open {
+func (b *bodyTracker) abandonSlowest(now time.Time) {
+	all := make([]*incomingBody, 0, len(b.inFlight))
+	for in := range b.inFlight {
 		all = append(all, in)
 	}
 
-	slices.SortFunc(all, func(x, y *incoming) int { return cmp.Compare(y.lagAt(now), x.lagAt(now)) })
+	slices.SortFunc(all, func(x, y *incomingBody) int { return cmp.Compare(y.lagAt(now), x.lagAt(now)) })
 	for _, in := range all {
-		if b.buffered <= b.most-b.most/16 {
+		if b.bufferedBytes <= b.budgetBytes-b.budgetBytes/16 {
 			return
 		}
-		in.givenUp = true
+		in.abandoned = true
 		b.remove(in)
 		// A deadline in the past ends the read that waits for the rest of the body.
 		http.NewResponseController(in.w).SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-func (b *bodies) remove(in *incoming) {
-	b.buffered -= in.size
-	delete(b.open, in)
+func (b *bodyTracker) remove(in *incomingBody) {
+	b.bufferedBytes -= in.size
+	delete(b.inFlight, in)
 }
 
-// leave stops tracking a body and reports whether it was abandoned.
-func (b *bodies) leave(in *incoming) (givenUp bool) {
+// untrack stops tracking a body and reports whether it was abandoned.
+func (b *bodyTracker) untrack(in *incomingBody) (givenUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !in.givenUp {
+	if !in.abandoned {
 		b.remove(in)
 	}
-	return in.givenUp
+	return in.abandoned
 }

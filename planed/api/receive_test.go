@@ -50,7 +50,7 @@ func TestUnauthenticatedCallersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	addr, _ := w.served()
 	for _, rt := range Routes {
-		if rt.MaxBody == 0 || rt.Who == Public || rt.Who == Enrolling {
+		if rt.MaxBody == 0 || rt.Caller == Public || rt.Caller == Enrolling {
 			continue
 		}
 
@@ -78,7 +78,7 @@ func TestLargeCheckInOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %d, body %s; want status 200", rec.Code, rec.Body)
 	}
-	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Delete: true})
+	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.Requester{Actor: "person:owner", IsOwner: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
 	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
 		t.Errorf("check: got status %d, body %s; want status 410", rec.Code, rec.Body)
@@ -138,7 +138,7 @@ func (s *slow) Read(b []byte) (int, error) {
 func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-		w.api.bodies = bodies{most: 64 << 10, now: time.Now}
+		w.api.bodies = bodyTracker{budgetBytes: 64 << 10, now: time.Now}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 
@@ -166,10 +166,10 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 			time.Sleep(250 * time.Millisecond)
 
 			w.api.bodies.mu.Lock()
-			buffered := w.api.bodies.buffered
+			buffered := w.api.bodies.bufferedBytes
 			w.api.bodies.mu.Unlock()
 
-			if buffered > w.api.bodies.most {
+			if buffered > w.api.bodies.budgetBytes {
 				t.Fatalf("%d bytes are held", buffered)
 			}
 		}

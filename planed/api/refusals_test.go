@@ -40,7 +40,7 @@ func TestLoginRequiresFreshSignatureByItsKey(t *testing.T) { // R37
 	w.expect("other signer", login(strings.Replace(w.loginRequest(other), authorized(other), authorized(key), 1)), http.StatusUnauthorized)
 	w.expect("valid", login(valid), http.StatusOK)
 	w.clock.Advance(time.Minute)
-	w.api.Sweep()
+	w.api.SweepExpired()
 	w.expect("repeated", login(valid), http.StatusUnauthorized)
 	w.clock.Advance(time.Minute)
 	w.expect("expired nonce", login(late), http.StatusUnauthorized)
@@ -123,8 +123,8 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	former, invited := w.newUser("mo", wire.RoleOwner), newSoftKey(t)
 	invite := secret.New("fi_")
-	w.api.Restored = restoremark.Open(t.TempDir())
-	must(t, w.api.Restored.Set(restoremark.State{Digest: invite.Digest().Hex()}))
+	w.api.RestoreMark = restoremark.Open(t.TempDir())
+	must(t, w.api.RestoreMark.Set(restoremark.State{Digest: invite.Digest().Hex()}))
 	answer[wire.RestoreState](w, "nobody", "POST", wire.PathRestore, wire.RestoreClaim{Invite: invite.Reveal(), PublicKey: authorized(invited), Name: "dana"})
 
 	session := w.sessionOf(invited)
@@ -167,7 +167,7 @@ func (s failingStore) Principal(context.Context, secret.Digest, time.Time) (stor
 
 func TestStoreErrorIsNoRejection(t *testing.T) { // R22
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
-	for _, err := range []error{store.ErrStorage, store.ErrBusy, store.ErrClosed, store.ErrFull, context.DeadlineExceeded} {
+	for _, err := range []error{store.ErrStorage, store.ErrBusy, store.ErrClosed, store.ErrEnrollmentsFull, context.DeadlineExceeded} {
 		w.api.Store = failingStore{w.store, err}
 		for _, rec := range []*httptest.ResponseRecorder{w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"), w.do("GET", wire.PathWhoami, w.creds["owner"], "")} {
 			if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
@@ -208,7 +208,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	key, err := ca.ParseRequest(own.CSR)
 	must(t, err)
 
-	_, otherMachine, err := anAuthority(t).Machine(key, w.mine, w.clock.Now(), leaf.NotAfter)
+	_, otherMachine, err := anAuthority(t).IssueMachineCert(key, w.mine, w.clock.Now(), leaf.NotAfter)
 	must(t, err)
 	for _, path := range []string{wire.PathCheckIn, wire.PathCertificate} {
 		w.expect(path, send(path, verifiedAs(leaf)), http.StatusOK)
@@ -230,7 +230,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 func TestReceiptRevealsLostChange(t *testing.T) { // R55
 	current, behind := newWorld(t, machine.Policy{}), newWorld(t, machine.Policy{})
 	for _, w := range []*world{current, behind} {
-		w.api.Rollback = &rollback.Watch{Store: w.store, Key: []byte("key"), Log: w.api.Log}
+		w.api.RollbackWatch = &rollback.Detector{Store: w.store, Key: []byte("key"), Log: w.api.Log}
 	}
 
 	receiptFor := func(who, path, body string) string {
@@ -268,21 +268,21 @@ func TestRefusedLoginLogsNoAddress(t *testing.T) { // R18
 func TestUserGetsDocumentedShareOfPlane(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{})
 	session, who := secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "k"}
-	all := accounts(session, who)
+	all := changeAccounts(session, who)
 	for _, c := range []struct {
-		of              account
+		of              quotaAccount
 		machines, burst int
 	}{{all[0], 0, 10_000}, {all[0], 5000, 20_000}, {all[2], 0, 200_000}} {
 		q := quota{now: w.clock.Now}
-		if wait := q.take(c.burst+1, c.machines, []account{c.of}); wait != time.Second {
+		if wait := q.charge(c.burst+1, c.machines, []quotaAccount{c.of}); wait != time.Second {
 			t.Errorf("change %d waits %v, want a second", c.burst+1, wait)
 		}
 	}
 
-	if got := w.api.shares(session, who)[2].most; got != w.api.MaxConcurrent/16 {
+	if got := w.api.concurrencyLimits(session, who)[2].maxConcurrent; got != w.api.MaxConcurrent/16 {
 		t.Errorf("a user gets %d of %d requests", got, w.api.MaxConcurrent)
 	}
-	if got := w.api.bodies.most; got != 16<<20 {
+	if got := w.api.bodies.budgetBytes; got != 16<<20 {
 		t.Errorf("incomplete bodies share %d bytes", got)
 	}
 }

@@ -15,44 +15,44 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// refusal is an error that carries the HTTP status and body to send to the client.
-type refusal struct {
+// httpError is an error that carries the HTTP status and body to send to the client.
+type httpError struct {
 	status int
 	detail wire.ErrorDetail
 }
 
-func (r *refusal) Error() string { return r.detail.Code + ": " + r.detail.Message }
+func (r *httpError) Error() string { return r.detail.Code + ": " + r.detail.Message }
 
-func bad(format string, args ...any) error {
-	return &refusal{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: fmt.Sprintf(format, args...)}}
+func badRequestf(format string, args ...any) error {
+	return &httpError{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: fmt.Sprintf(format, args...)}}
 }
 
-// limitedError is the error for a caller who must wait before the next request.
-type limitedError struct {
-	wait time.Duration
-	why  string
+// rateLimitError is the error for a caller who must wait before the next request.
+type rateLimitError struct {
+	wait   time.Duration
+	reason string
 }
 
-func (e *limitedError) Error() string { return e.why }
+func (e *rateLimitError) Error() string { return e.reason }
 
 var (
 	// errUnauthorized is the answer to every caller without a valid credential. It
 	// reveals neither why the request was refused nor which machines or people
 	// exist (R22).
-	errUnauthorized = &refusal{http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized}}
-	errForbidden    = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: "this request is not allowed with your role or token"}}
-	errTouch        = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeTouchRequired,
+	errUnauthorized  = &httpError{http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized}}
+	errForbidden     = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: "this request is not allowed with your role or token"}}
+	errTouchRequired = &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeTouchRequired,
 		Message: "this plane requires a touch of your security key to admit a machine",
 		Hint:    "create a key with ssh-keygen -t ed25519-sk, register it with fleet person key add, and load it into ssh-agent; the new key can admit machines one hour after you register it"}}
-	errTooLarge = &refusal{http.StatusRequestEntityTooLarge, wire.ErrorDetail{Code: wire.CodeTooLarge, Message: "the request body is too large"}}
-	errShed     = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}}
+	errTooLarge   = &httpError{http.StatusRequestEntityTooLarge, wire.ErrorDetail{Code: wire.CodeTooLarge, Message: "the request body is too large"}}
+	errOverloaded = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}}
 )
 
-// explain is the only place that turns errors into responses.
-func (a *API) explain(err error) (int, wire.ErrorDetail) {
-	var r *refusal
+// errorResponse is the only place that turns errors into responses.
+func (a *API) errorResponse(err error) (int, wire.ErrorDetail) {
+	var r *httpError
 	var gone *store.GoneError
-	var limited *limitedError
+	var limited *rateLimitError
 	var often *store.LimitError
 	var others *store.OthersKeyError
 
@@ -68,13 +68,13 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusNotFound, detail(wire.CodeNotFound)
 	case errors.Is(err, machine.ErrNotYours):
 		return http.StatusForbidden, detail(wire.CodeForbidden)
-	case errors.Is(err, rotation.ErrNone), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNothing), errors.Is(err, rotation.ErrTooMany),
-		errors.Is(err, rotation.ErrOther), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
+	case errors.Is(err, rotation.ErrNotRunning), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNoGateToken), errors.Is(err, rotation.ErrTooManyExcluded),
+		errors.Is(err, rotation.ErrOtherRunning), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
 		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists), errors.Is(err, machine.ErrOtherRecord),
-		errors.Is(err, machine.ErrJoined),
+		errors.Is(err, machine.ErrAlreadyJoined),
 		errors.Is(err, machinecred.ErrGeneration), errors.Is(err, machinecred.ErrReused), errors.Is(err, machinecred.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
-	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):
+	case errors.Is(err, rotation.ErrDrillRunning), errors.Is(err, rotation.ErrRunning):
 		return http.StatusConflict, wire.ErrorDetail{
 			Code:    wire.CodeConflict,
 			Message: err.Error(),
@@ -103,25 +103,25 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrLocked):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the user with fleet person unlock"}
 	case errors.Is(err, login.ErrNoTouch):
-		return errTouch.status, errTouch.detail
+		return errTouchRequired.status, errTouchRequired.detail
 	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, machinecred.ErrNoDigest), errors.Is(err, login.ErrKey),
 		errors.As(err, new(*store.NoKeyError)):
 		return http.StatusBadRequest, detail(wire.CodeBadRequest)
-	case errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):
+	case errors.Is(err, store.ErrLoginRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):
 		return errUnauthorized.status, errUnauthorized.detail
 	case errors.Is(err, store.ErrStorage):
-		if now := a.Now().Unix(); a.logged.Swap(now) != now { // log once a second at most: in an outage, every check-in fails
+		if now := a.Now().Unix(); a.storeErrLoggedAt.Swap(now) != now { // log once a second at most: in an outage, every check-in fails
 			a.Log.Error("cannot write the store", "error", err.Error())
 		}
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane cannot write to its store",
 			Hint: "run planed status on the plane's host for details"}
-	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrLogsFull), errors.Is(err, login.ErrFull):
+	case errors.Is(err, store.ErrEnrollmentsFull), errors.Is(err, store.ErrLogsFull), errors.Is(err, login.ErrTooManyNonces):
 		return http.StatusServiceUnavailable, detail(wire.CodeBusy)
-	case unavailable(err):
+	case isStoreUnavailable(err):
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}
 	}
 
-	if d, ok := a.unvouched(err); ok {
+	if d, ok := a.rightsChangeErrorDetail(err); ok {
 		return http.StatusForbidden, d
 	}
 

@@ -8,20 +8,20 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// releases handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
+// listReleases handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
 // as its version.
-func (a *API) releases(c *call) error {
-	now, opened := a.Now(), a.Store.Epoch().Opened
-	found, err := a.Store.Releases(c.ctx(), c.by(), now)
+func (a *API) listReleases(c *call) error {
+	now, opened := a.Now(), a.Store.Epoch().OpenedAt
+	found, err := a.Store.Releases(c.ctx(), c.requester(), now)
 	if err != nil {
 		return err
 	}
 
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	report.Promotions = order.Promotions(found.Releases)
-	report.SupportsRings = a.Replica.OthersHave(wire.FeatureRings)
-	report.SupportsBases = a.Replica.OthersHave(wire.FeatureBases)
-	report.SupportsSwaps = a.Replica.OthersHave(wire.FeatureSwaps)
+	report.SupportsRings = a.Replica.PeersSupport(wire.FeatureRings)
+	report.SupportsBases = a.Replica.PeersSupport(wire.FeatureBases)
+	report.SupportsSwaps = a.Replica.PeersSupport(wire.FeatureSwaps)
 	report.LeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}
@@ -30,19 +30,19 @@ func (a *API) releases(c *call) error {
 	}
 
 	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
-		m := a.view(r)
+		m := a.machineView(r)
 		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, HasReleases: m.Releases, AdmittedAt: wire.Time{Time: r.AdmittedAt}}
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
 		entry.FormerReleases = r.Reported.Former
 		entry.FormerID = r.Reported.FormerID
-		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
-		entry.RepeatOrders = order.ViewRepeats(orders[m.ID], &m, now, opened)
+		entry.Orders = order.ViewMissingVersionOrders(orders[m.ID], &m, now, opened)
+		entry.RepeatOrders = order.ViewReinstallOrders(orders[m.ID], &m, now, opened)
 		entry.SupportsRings = slices.Contains(r.Reported.Answers, wire.FeatureRings)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})
 
-	return c.answerOr(report, err)
+	return c.respondOrFail(report, err)
 }

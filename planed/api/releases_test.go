@@ -111,7 +111,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	must(b, s.CreateToken(ctx, store.Token{Name: "read", Owner: storetest.Owner.Person, Scopes: []string{wire.ScopeRead}, CreatedAt: now,
 		ExpiresAt: now.Add(time.Hour)}, token.Digest(), storetest.Owner))
 	handler := New(Config{Store: s, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second}, Log: hclog.NewNullLogger(),
-		Now: func() time.Time { return now }, Certificates: anAuthority(b)}).Handler()
+		Now: func() time.Time { return now }, MachineCA: anAuthority(b)}).Handler()
 
 	measure := func(name string, has, orders int) {
 		b.Run(name, func(b *testing.B) {
@@ -137,7 +137,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
 		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
-			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: now}})
+			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Header: wire.CheckHeader{Instance: "i", Seq: 1}, BodyDigest: [16]byte{1}, At: now}})
 		must(b, err)
 	}
 	measure("current", releases, 0)

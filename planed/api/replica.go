@@ -10,44 +10,44 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-var errCutOff = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
+var errCutOff = &httpError{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
 	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the plane's host for details"}}
 
-// unavailable reports whether err means that the store could not answer. Such an error does not imply that
+// isStoreUnavailable reports whether err means that the store could not answer. Such an error does not imply that
 // the request was invalid.
-func unavailable(err error) bool {
+func isStoreUnavailable(err error) bool {
 	return errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) || errors.Is(err, store.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// upToDate returns an error if this replica's cached state is too stale to handle the request. If the cache
-// does not recognize the request's gate token or host name, upToDate reloads it first, because another replica
+// ensureFreshState returns an error if this replica's cached state is too stale to handle the request. If the cache
+// does not recognize the request's gate token or host name, ensureFreshState reloads it first, because another replica
 // may have just started a rotation.
-func (a *API) upToDate(rt *Route, c *call) error {
+func (a *API) ensureFreshState(rt *Route, c *call) error {
 	switch {
 	case a.Replica == nil:
 		return nil
 	case !a.Replica.Ready():
 		return errCutOff
-	case !rt.Who.gated():
+	case !rt.Caller.needsGateToken():
 		return nil
 	}
 
-	_, refused := a.SignedURL.Judge(c.r.Host)
+	_, refused := a.SignedURL.HostStatus(c.r.Host)
 	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
-		_, ok := a.Gate.Judge(h[0])
+		_, ok := a.Gate.Verify(h[0])
 		refused = !ok && !wire.IsJoinToken(h[0]) // no replica caches join tokens
 	}
 
-	if refused && c.ctx().Value(proof{}) == nil {
-		return a.refresh(c)
+	if refused && c.ctx().Value(selfTestKey{}) == nil {
+		return a.refreshSharedSettings(c)
 	}
 
 	return nil
 }
 
-// refresh waits until this replica has loaded the latest gate token, URL and trust roots from the database.
-func (a *API) refresh(c *call) error {
+// refreshSharedSettings waits until this replica has loaded the latest gate token, URL and trust roots from the database.
+func (a *API) refreshSharedSettings(c *call) error {
 	if a.Replica == nil {
 		return nil
 	}
@@ -55,14 +55,14 @@ func (a *API) refresh(c *call) error {
 }
 
 // useNonce marks a signed nonce as used. It returns login.ErrNonce if any replica has already accepted it.
-func (a *API) useNonce(c *call, s login.Signed) error {
-	if err := a.nonces.Use(s); err != nil || a.Replica == nil {
+func (a *API) useNonce(c *call, s login.VerifiedSignature) error {
+	if err := a.loginVerifier.UseNonce(s); err != nil || a.Replica == nil {
 		return err
 	}
-	id, expires := s.ID()
-	first, err := a.Replica.Shared.FirstUse(c.ctx(), id, expires)
+	id, expires := s.NonceUseID()
+	first, err := a.Replica.Shared.ClaimNonce(c.ctx(), id, expires)
 	if err != nil {
-		a.nonces.Forget(s)
+		a.loginVerifier.ReleaseNonce(s)
 	} else if !first {
 		err = login.ErrNonce
 	}

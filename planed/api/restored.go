@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-var errRestored = &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeServerRestored,
+var errRestored = &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeServerRestored,
 	Message: restoremark.ErrRestored.Error(), Hint: "fleet login --invite-file fleet.invite"}}
 
 // closedWhileRestored has the routes that a restored plane refuses even to the administrator who brings it up to date.
@@ -26,7 +26,7 @@ var closedWhileRestored = []string{
 
 // checkRestoredKey refuses a key that a restored plane does not serve (R54).
 func (a *API) checkRestoredKey(fingerprint string) error {
-	err := a.Restored.CheckKey(fingerprint)
+	err := a.RestoreMark.CheckKey(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {
 		return errRestored
 	}
@@ -44,7 +44,7 @@ func (a *API) checkRestored(rt *Route, who store.Principal) error {
 // claimRestore handles POST /v1/restore.
 func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 	if err := wire.CheckName(req.Name); err != nil {
-		return bad("name: %s", err)
+		return badRequestf("name: %s", err)
 	}
 
 	key, err := login.ParseKey(req.PublicKey)
@@ -52,21 +52,21 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return err
 	}
 
-	public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(key.Authorized))
+	public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(key.AuthorizedKey))
 	if err != nil {
 		return err
 	}
 
-	state, err := a.Restored.AdmitKey(secret.FromString(req.Invite), public)
+	state, err := a.RestoreMark.AdmitKey(secret.FromString(req.Invite), public)
 	if errors.Is(err, restoremark.ErrWrongSecret) {
-		return a.refuseLogin(c, &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
+		return a.refuseLogin(c, &httpError{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
 	}
 	if err != nil || state == nil {
-		return c.answerOr(wire.RestoreState{}, err)
+		return c.respondOrFail(wire.RestoreState{}, err)
 	}
 
-	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
-	return c.answerOr(wire.RestoreState{
+	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.AuthorizedKey})
+	return c.respondOrFail(wire.RestoreState{
 		Restored: true,
 		BackupAt: wire.Time{Time: state.BackupAt},
 		AgeS:     a.Now().Sub(state.RestoredAt).Seconds(),
@@ -82,7 +82,7 @@ func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (
 
 	changes, raised := ownerChanges(persons, name, key)
 	for _, change := range changes {
-		change.By = machine.By{Actor: "local:restore", Owner: true}
+		change.By = machine.Requester{Actor: "local:restore", IsOwner: true}
 		change.At = a.Now()
 		if _, err := a.Store.ChangePerson(ctx, change); err != nil {
 			return nil, err
@@ -127,4 +127,4 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 }
 
 // endRestore handles DELETE /v1/restore.
-func (a *API) endRestore(c *call) error { return c.answerOr(struct{}{}, a.Restored.Remove()) }
+func (a *API) endRestore(c *call) error { return c.respondOrFail(struct{}{}, a.RestoreMark.Remove()) }

@@ -19,11 +19,11 @@ import (
 func TestRestoredPlaneRefusesEveryRightOfTheBackup(t *testing.T) { // R54
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	invite := secret.New("fi_")
-	w.api.Restored = restoremark.Open(t.TempDir())
-	must(t, w.api.Restored.Set(restoremark.State{Digest: invite.Digest().Hex()}))
+	w.api.RestoreMark = restoremark.Open(t.TempDir())
+	must(t, w.api.RestoreMark.Set(restoremark.State{Digest: invite.Digest().Hex()}))
 	for _, rt := range Routes {
 		for who, bearer := range w.creds {
-			if rt.Who.own() || bearer == "" {
+			if rt.Caller.handlerAuthenticates() || bearer == "" {
 				continue
 			}
 			got := w.do(rt.Method, regexp.MustCompile(`\{.*?\}`).ReplaceAllString(rt.Path, "x"), bearer, "")

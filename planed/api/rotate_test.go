@@ -27,7 +27,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		CreatedAt: w.clock.Now(),
 		ExpiresAt: w.clock.Now().Add(24 * time.Hour),
 	},
-		tok.Digest(), machine.By{Actor: "person:owner"}))
+		tok.Digest(), machine.Requester{Actor: "person:owner"}))
 
 	ask := func(body string) wire.Machine {
 		t.Helper()

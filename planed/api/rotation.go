@@ -18,36 +18,36 @@ import (
 // A drill is a practice rotation of the gate token. Its duration is limited, because the plane accepts two
 // tokens while it runs.
 const (
-	drillFor  = 10 * time.Minute
-	drillMost = 24 * time.Hour
+	defaultDrillDuration = 10 * time.Minute
+	maxDrillDuration     = 24 * time.Hour
 )
 
-// Rotate registers a rotation engine with the API. It must be called before Handler.
-func (a *API) Rotate(e *rotation.Engine) {
-	a.engines[e.Kind] = e
-	a.metrics.rotates(e, a.Now)
+// RegisterRotation registers a rotation engine with the API. It must be called before Handler.
+func (a *API) RegisterRotation(e *rotation.Engine) {
+	a.rotationEngines[e.Kind] = e
+	a.metrics.registerRotation(e, a.Now)
 }
 
-func (a *API) engine(c *call) (*rotation.Engine, error) {
+func (a *API) rotationEngine(c *call) (*rotation.Engine, error) {
 	kind := c.r.PathValue("kind")
-	e := a.engines[kind]
+	e := a.rotationEngines[kind]
 	switch {
 	case e != nil:
 		return e, nil
 	case kind == wire.MaterialGate:
-		return nil, &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: "this plane has no gate token",
+		return nil, &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: "this plane has no gate token",
 			Hint: "create a token with planed gate new FILE, then start the plane with planed serve --gate-token-file FILE"}}
 	}
-	return nil, &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
+	return nil, &httpError{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
 }
 
-// rotation handles GET /v1/rotations/{kind}.
-func (a *API) rotation(c *call) error {
-	e, err := a.engine(c)
+// getRotation handles GET /v1/rotations/{kind}.
+func (a *API) getRotation(c *call) error {
+	e, err := a.rotationEngine(c)
 	if err != nil {
 		return err
 	}
-	if c.steers(e.Kind) && a.SignedURL != nil && e.Kind == wire.MaterialURL && a.SignedURL.RecordOwnerRequest(c.r.Host) {
+	if c.mayControlRotation(e.Kind) && a.SignedURL != nil && e.Kind == wire.MaterialURL && a.SignedURL.RecordOwnerRequest(c.r.Host) {
 		e.Kick()
 	}
 
@@ -64,22 +64,22 @@ func (a *API) rotation(c *call) error {
 		doc.OldRootTokens, err = a.oldRootTokens(c)
 	}
 
-	return c.answerOr(doc, err)
+	return c.respondOrFail(doc, err)
 }
 
-// steers reports whether the caller may start, advance or abort a rotation. Only owners may, and their tokens only for
+// mayControlRotation reports whether the caller may start, advance or abort a rotation. Only owners may, and their tokens only for
 // the gate token. A machine that misses a new URL or root can be lost, so that decision needs a person.
-func (c *call) steers(kind string) bool {
-	return c.who.Role == wire.RoleOwner && (c.who.Kind == "person" || kind == wire.MaterialGate)
+func (c *call) mayControlRotation(kind string) bool {
+	return c.principal.Role == wire.RoleOwner && (c.principal.Kind == "person" || kind == wire.MaterialGate)
 }
 
-// steer handles POST /v1/rotations/{kind}.
-func (a *API) steer(c *call) error {
-	if !c.steers(c.r.PathValue("kind")) {
+// controlRotation handles POST /v1/rotations/{kind}.
+func (a *API) controlRotation(c *call) error {
+	if !c.mayControlRotation(c.r.PathValue("kind")) {
 		return errForbidden
 	}
 
-	e, err := a.engine(c)
+	e, err := a.rotationEngine(c)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (a *API) steer(c *call) error {
 		return err
 	}
 
-	if err := a.refresh(c); err != nil { // another replica may have just loaded a new root CA
+	if err := a.refreshSharedSettings(c); err != nil { // another replica may have just loaded a new root CA
 		return err
 	}
 
@@ -98,20 +98,20 @@ func (a *API) steer(c *call) error {
 		return err
 	}
 
-	s, err := e.Steer(c.ctx(), c.with, change)
+	s, err := e.UpdateState(c.ctx(), c.credentialDigest, change)
 	if err != nil {
 		return err
 	}
 
-	return c.answerOr(a.rotationView(c.ctx(), e, s))
+	return c.respondOrFail(a.rotationView(c.ctx(), e, s))
 }
 
 type rotationChange = func(*rotation.State) ([]audit.Event, error)
 
 // parseRotationChange turns a request into a function that updates the rotation state.
 func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest) (rotationChange, error) {
-	by, now := c.by().Actor, a.Now()
-	signing, err := a.signing(c, kind, req)
+	by, now := c.requester().Actor, a.Now()
+	signing, err := a.parseSigning(c, kind, req)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	// Skip the versions that machines have already reported. Never skip the statement's own version, so that a report
 	// that arrived after the signing cannot invalidate the statement.
 	if signing != nil {
-		high, err := a.reported(c.ctx(), kind)
+		high, err := a.highestReportedVersion(c.ctx(), kind)
 		if err != nil {
 			return nil, err
 		}
@@ -128,93 +128,93 @@ func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest
 	}
 
 	for _, who := range req.LeaveBehind {
-		if err := a.leaves(c.ctx(), who); err != nil {
+		if err := a.checkLeaveArg(c.ctx(), who); err != nil {
 			return nil, err
 		}
 	}
 
 	switch req.Action {
 	case wire.RotationStart:
-		b := rotation.Begin{By: by, Drill: req.Drill, Duration: drillFor, Signing: signing}
+		b := rotation.StartRequest{By: by, Drill: req.Drill, Duration: defaultDrillDuration, Signing: signing}
 		if req.DrillS != 0 {
 			b.Duration = time.Duration(req.DrillS * float64(time.Second))
 		}
-		if b.Duration <= 0 || b.Duration > drillMost || (req.DrillS != 0 && !req.Drill) {
-			return nil, bad("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(drillMost.Seconds()))
+		if b.Duration <= 0 || b.Duration > maxDrillDuration || (req.DrillS != 0 && !req.Drill) {
+			return nil, badRequestf("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(maxDrillDuration.Seconds()))
 		}
 
 		return func(s *rotation.State) ([]audit.Event, error) {
-			s.Skip(skipped)
+			s.SkipPastVersion(skipped)
 			ev, err := s.Start(b, now)
 			if err != nil || len(req.LeaveBehind) == 0 {
 				return ev, err
 			}
-			more, err := s.Leave(by, req.LeaveBehind, now)
+			more, err := s.Exclude(by, req.LeaveBehind, now)
 			return append(ev, more...), err
 		}, nil
 	case wire.RotationLeave:
 		if len(req.LeaveBehind) == 0 {
-			return nil, bad(`"leave" must contain at least one machine ID or path`)
+			return nil, badRequestf(`"leave" must contain at least one machine ID or path`)
 		}
-		return func(s *rotation.State) ([]audit.Event, error) { return s.Leave(by, req.LeaveBehind, now) }, nil
+		return func(s *rotation.State) ([]audit.Event, error) { return s.Exclude(by, req.LeaveBehind, now) }, nil
 	case wire.RotationAbort:
 		if len(req.LeaveBehind) > 0 {
-			return nil, bad(`the field "leave" is only allowed if "action" is "start" or "leave"`)
+			return nil, badRequestf(`the field "leave" is only allowed if "action" is "start" or "leave"`)
 		}
 		return func(s *rotation.State) ([]audit.Event, error) {
-			s.Skip(skipped)
+			s.SkipPastVersion(skipped)
 			return s.Abort(by, signing, now)
 		}, nil
 	}
 
-	return nil, bad("unknown action %.32q", req.Action)
+	return nil, badRequestf("unknown action %.32q", req.Action)
 }
 
-// leaves validates an argument of --leave. The argument must be something that a rotation can wait for: an
+// checkLeaveArg validates an argument of --leave. The argument must be something that a rotation can wait for: an
 // existing machine, or a path that requires a gate token.
-func (a *API) leaves(ctx context.Context, who string) error {
+func (a *API) checkLeaveArg(ctx context.Context, who string) error {
 	if strings.HasPrefix(who, "/") {
-		if slices.Contains(a.gated, who) {
+		if slices.Contains(a.gatedPaths, who) {
 			return nil
 		}
-		return bad("%.64q is not a path that requires a gate token", who)
+		return badRequestf("%.64q is not a path that requires a gate token", who)
 	}
 	if !wire.IsMachineID(who) {
-		return bad("%.64q is not a machine ID", who)
+		return badRequestf("%.64q is not a machine ID", who)
 	}
 	_, err := a.Store.Machine(ctx, who)
-	return notFound(err, who)
+	return wrapMachineNotFound(err, who)
 }
 
 // rotationView converts the state of a rotation into an API response.
 func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.State) (wire.MaterialRotation, error) {
 	now := a.Now()
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
-		Target: s.Target(), Retiring: s.Retiring(), Problem: e.Problem(),
+		Target: s.TargetVersion(), Retiring: s.RetiringVersion(), Problem: e.Problem(),
 		LeaveBehind: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
 
-	tally, err := a.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
+	tally, err := a.Store.TallyMachines(ctx, e.Kind, s.HasTargetValue, s.Excluded())
 	if err != nil {
 		return doc, err
 	}
 
-	callers, err := a.Store.Callers(ctx, e.Kind)
+	callers, err := a.Store.UsageByPath(ctx, e.Kind)
 	if err != nil {
 		return doc, err
 	}
 
-	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, LeftBehind: tally.Left}
-	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat()}
-	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat().Seconds()}
+	doc.Machines = wire.RotationMachines{All: tally.Total, Moved: tally.Moved, LeftBehind: tally.Excluded}
+	f := rotation.Facts{MachinesBehind: tally.Behind, LastUseAt: tally.LastUseAt, TrackedSince: a.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
+	doc.Uses = wire.RotationUses{Count: tally.RetiringUses, NeededS: e.QuietPeriod().Seconds()}
 	for _, c := range callers {
 		doc.Uses.Count += c.Uses
-		if !s.Left(c.Path) && c.Last.After(f.Last) {
-			f.Last = c.Last
+		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastUseAt) {
+			f.LastUseAt = c.LastUseAt
 		}
 	}
 
-	doc.Uses.LastAt = wire.TimeOf(f.Last)
-	replicas, err := a.Store.Replicas(ctx, e.Kind, now.Add(-rotation.ReplicaTTL))
+	doc.Uses.LastAt = wire.TimeOf(f.LastUseAt)
+	replicas, err := a.Store.ReplicaReports(ctx, e.Kind, now.Add(-rotation.ReplicaTTL))
 	if err != nil {
 		return doc, err
 	}
@@ -224,11 +224,11 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	if e.Kind != wire.MaterialGate {
-		high, err := a.reported(ctx, e.Kind)
+		high, err := a.highestReportedVersion(ctx, e.Kind)
 		if err != nil {
 			return doc, err
 		}
-		a.signedView(&doc, s, high)
+		a.addSigningInputs(&doc, s, high)
 	}
 
 	r := s.Run
@@ -236,30 +236,30 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		return doc, nil
 	}
 
-	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.By, r.Drill, r.Back
-	doc.StartedAt, doc.StepAt, doc.ProvedAt, doc.EndedAt = wire.TimeOf(r.StartedAt), wire.TimeOf(r.StepAt), wire.TimeOf(r.ProvedAt), wire.TimeOf(r.EndedAt)
-	doc.LeaveBehind = append(doc.LeaveBehind, r.Leave...)
+	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.RollingBack = r.Outcome, r.From, r.To, r.StartedBy, r.Drill, r.RollingBack
+	doc.StartedAt, doc.StepAt, doc.ProvedAt, doc.EndedAt = wire.TimeOf(r.StartedAt), wire.TimeOf(r.StepStartedAt), wire.TimeOf(r.ProvedAt), wire.TimeOf(r.EndedAt)
+	doc.LeaveBehind = append(doc.LeaveBehind, r.Excluded...)
 	if !s.Running() {
-		return doc, a.missed(ctx, &doc, r.Missed)
+		return doc, a.addDrillMisses(ctx, &doc, r.Stragglers)
 	}
 
 	doc.State, doc.Step = wire.RotationRunning, r.Step
-	quiet := now.Sub(s.Quiet(f))
+	quiet := now.Sub(s.UnusedSince(f))
 	doc.Uses.FlatS = max(0, quiet.Round(time.Millisecond).Seconds())
 
-	recent := now.Add(-e.Flat())
-	if err := a.stragglers(ctx, &doc, s, recent); err != nil {
+	recent := now.Add(-e.QuietPeriod())
+	if err := a.addStragglers(ctx, &doc, s, recent); err != nil {
 		return doc, err
 	}
 
 	for _, c := range callers {
-		if c.Last.After(recent) {
-			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.Last), LeftBehind: s.Left(c.Path)})
+		if c.LastUseAt.After(recent) {
+			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.LastUseAt), LeftBehind: s.IsExcluded(c.Path)})
 		}
 	}
 
-	if r.Back {
-		if err := a.missed(ctx, &doc, r.Missed); err != nil {
+	if r.RollingBack {
+		if err := a.addDrillMisses(ctx, &doc, r.Stragglers); err != nil {
 			return doc, err
 		}
 	}
@@ -273,20 +273,20 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	return doc, nil
 }
 
-// stragglers lists the machines that still use the old version and so keep the rotation from finishing.
+// addStragglers lists the machines that still use the old version and so keep the rotation from finishing.
 // Machines that were excluded with --leave are listed too, and marked as such.
-func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
+func (a *API) addStragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {
-		used := r.UsesOf(doc.Kind).Last
+		used := r.RetiringUsesOf(doc.Kind).LastAt
 		usesBoth := used.After(recent) && used.After(r.LastCheckIn)
-		if s.Moved(r.Holds(doc.Kind)) && !usesBoth {
+		if s.HasTargetValue(r.MaterialVersion(doc.Kind)) && !usesBoth {
 			return nil
 		}
-		if len(doc.Stragglers) == rotation.MaxNamed {
+		if len(doc.Stragglers) == rotation.MaxListed {
 			return full
 		}
-		doc.Stragglers = append(doc.Stragglers, a.straggler(doc.Kind, r, s.Left(r.ID)))
+		doc.Stragglers = append(doc.Stragglers, a.stragglerView(doc.Kind, r, s.IsExcluded(r.ID)))
 		return nil
 	})
 	if errors.Is(err, full) {
@@ -296,14 +296,14 @@ func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rota
 	return err
 }
 
-func (a *API) straggler(kind string, r *machine.Row, left bool) wire.RotationStraggler {
-	m, uses := a.view(r), r.UsesOf(kind)
-	return wire.RotationStraggler{Machine: m.ID, Name: m.Name, Presence: m.Presence, LastCheck: m.LastCheck, Version: r.Holds(kind),
-		Uses: uses.Count, LastUsed: wire.TimeOf(uses.Last), LeftBehind: left}
+func (a *API) stragglerView(kind string, r *machine.Row, left bool) wire.RotationStraggler {
+	m, uses := a.machineView(r), r.RetiringUsesOf(kind)
+	return wire.RotationStraggler{Machine: m.ID, Name: m.Name, Presence: m.Presence, LastCheck: m.LastCheck, Version: r.MaterialVersion(kind),
+		Uses: uses.Count, LastUsed: wire.TimeOf(uses.LastAt), LeftBehind: left}
 }
 
-// missed lists the machines and API paths that kept using the old gate token during a drill.
-func (a *API) missed(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
+// addDrillMisses lists the machines and API paths that kept using the old gate token during a drill.
+func (a *API) addDrillMisses(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
 	for _, who := range names {
 		if strings.HasPrefix(who, "/") {
 			doc.Missed = append(doc.Missed, wire.RotationStraggler{Endpoint: who})
@@ -319,7 +319,7 @@ func (a *API) missed(ctx context.Context, doc *wire.MaterialRotation, names []st
 			return err
 		}
 
-		doc.Missed = append(doc.Missed, a.straggler(doc.Kind, r, false))
+		doc.Missed = append(doc.Missed, a.stragglerView(doc.Kind, r, false))
 	}
 
 	return nil

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// url returns the current URL of the plane.
-func (a *API) url() string {
+// currentURL returns the current URL of the plane.
+func (a *API) currentURL() string {
 	if a.SignedURL == nil {
 		return a.URL
 	}
@@ -31,14 +31,14 @@ func (a *API) ownURLs() []string {
 	if a.SignedURL == nil {
 		return []string{a.URL}
 	}
-	return a.SignedURL.Own()
+	return a.SignedURL.All()
 }
 
 // isOwnURL reports whether a URL belongs to this plane. Machines that use mutual TLS may use any of the plane's
 // host names with the port of MTLSURL.
 func (a *API) isOwnURL(at string) bool {
 	own := a.ownURLs()
-	if at == a.url() || slices.Contains(own, at) {
+	if at == a.currentURL() || slices.Contains(own, at) {
 		return true
 	}
 
@@ -53,53 +53,53 @@ func (a *API) isOwnURL(at string) bool {
 	})
 }
 
-// now returns the current state of the signed material of the given kind (URL or trust roots), or nil.
-func (a *API) now(kind string) *signedconfig.Now {
+// signedState returns the current state of the signed material of the given kind (URL or trust roots), or nil.
+func (a *API) signedState(kind string) *signedconfig.Target {
 	switch {
 	case kind == wire.MaterialURL && a.SignedURL != nil:
-		return a.SignedURL.Now()
+		return a.SignedURL.Target()
 	case kind == wire.MaterialTrust && a.Trust != nil:
-		return a.Trust.Now()
+		return a.Trust.Target()
 	}
 	return nil
 }
 
 // isAcceptedHost reports whether the request was sent to a URL that the plane accepts.
 func (a *API) isAcceptedHost(c *call) bool {
-	retiring, refused := a.SignedURL.Judge(c.r.Host)
-	c.old = retiring && !refused && c.r.Context().Value(proof{}) == nil
+	retiring, refused := a.SignedURL.HostStatus(c.r.Host)
+	c.usedRetiringURL = retiring && !refused && c.r.Context().Value(selfTestKey{}) == nil
 	return !refused
 }
 
-// signing parses and validates the signed statement in a rotation request. This validation only gives the user
+// parseSigning parses and validates the signed statement in a rotation request. This validation only gives the user
 // early feedback. Security does not depend on it, because machines verify every statement themselves.
-func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation.Signing, error) {
-	given := rotation.Signed{Statement: req.Statement, Signature: req.Signature}
+func (a *API) parseSigning(c *call, kind string, req wire.RotationRequest) (*rotation.SignedValue, error) {
+	given := rotation.SignedStatement{Statement: req.Statement, Signature: req.Signature}
 	if kind == wire.MaterialGate || req.Action == wire.RotationLeave {
 		if !given.IsZero() {
-			return nil, bad("this request must not contain a signed statement")
+			return nil, badRequestf("this request must not contain a signed statement")
 		}
 		return nil, nil
 	}
 
 	if req.Drill {
-		return nil, bad("the plane's URL and trust roots cannot be rotated in a drill")
+		return nil, badRequestf("the plane's URL and trust roots cannot be rotated in a drill")
 	}
 
 	if given.IsZero() {
 		if req.Action == wire.RotationAbort {
 			return nil, nil
 		}
-		return nil, &refusal{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: rotation.ErrUnsigned.Error()}}
+		return nil, &httpError{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: rotation.ErrUnsigned.Error()}}
 	}
 
 	if len(given.Statement) > wire.MaxStatement || len(given.Signature) > wire.MaxStatement {
 		return nil, errTooLarge
 	}
 
-	st, signing, err := signedconfig.Read(kind, given)
+	st, signing, err := signedconfig.ParseStatement(kind, given)
 	if err != nil {
-		return nil, bad("%s", err)
+		return nil, badRequestf("%s", err)
 	}
 
 	if req.Action == wire.RotationStart {
@@ -110,26 +110,26 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 			return nil, err
 		}
 		if !s.Running() {
-			if err := a.fits(s, st); err != nil {
-				return nil, conflict("cannot use the signed statement: %s", err)
+			if err := a.checkStatement(s, st); err != nil {
+				return nil, conflictf("cannot use the signed statement: %s", err)
 			}
 		}
 	}
 
-	key, err := login.Signer(wire.NamespaceMaterial, given.Statement, given.Signature)
+	key, err := login.VerifySignature(wire.NamespaceMaterial, given.Statement, given.Signature)
 	if err != nil {
-		return nil, bad("cannot use the signed statement: %s", err)
+		return nil, badRequestf("cannot use the signed statement: %s", err)
 	}
 
 	person, k, err := a.Store.KeyOwner(c.ctx(), key)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		return nil, conflict("the statement is signed with the key %s, which does not belong to any user of this plane", key)
+		return nil, conflictf("the statement is signed with the key %s, which does not belong to any user of this plane", key)
 	case err != nil:
 		return nil, err
 	case a.Now().Before(k.VouchesAt):
-		return nil, &rightschange.YoungError{Key: key, From: k.VouchesAt}
-	case person == c.who.Person: // the key is the caller's, and steer has already checked that the caller is an owner
+		return nil, &rightschange.KeyTooNewError{Key: key, ValidFrom: k.VouchesAt}
+	case person == c.principal.Person: // the key is the caller's, and steer has already checked that the caller is an owner
 		return &signing, nil
 	}
 
@@ -137,46 +137,46 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	// owner could change the URL or the trust roots.
 	all, _, err := a.Store.Persons(c.ctx(), a.Now())
 	if err == nil && !slices.ContainsFunc(all, func(p store.PersonInfo) bool { return p.Name == person && p.Role == wire.RoleOwner }) {
-		err = conflict("the key that signed the statement belongs to %[2]s, who is not an owner (key: %[1]s)", key, person)
+		err = conflictf("the key that signed the statement belongs to %[2]s, who is not an owner (key: %[1]s)", key, person)
 	}
 
 	return &signing, err
 }
 
-func (a *API) fits(s rotation.State, st *wire.Statement) error {
+func (a *API) checkStatement(s rotation.State, st *wire.Statement) error {
 	if st.Kind == wire.MaterialURL {
-		return a.SignedURL.Check(st)
+		return a.SignedURL.CheckRotation(st)
 	}
-	return a.Trust.Check(s, st)
+	return a.Trust.CheckRotation(s, st)
 }
 
-func conflict(format string, args ...any) error {
-	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: fmt.Sprintf(format, args...)}}
+func conflictf(format string, args ...any) error {
+	return &httpError{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: fmt.Sprintf(format, args...)}}
 }
 
-// reported returns the highest version of signed material that a machine has reported. A compromised machine
+// highestReportedVersion returns the highest version of signed material that a machine has reported. A compromised machine
 // can report any version, so the result is capped below wire.MaxStatementVersion, which leaves room to sign the next
 // version.
-func (a *API) reported(ctx context.Context, kind string) (high int64, err error) {
+func (a *API) highestReportedVersion(ctx context.Context, kind string) (high int64, err error) {
 	most := wire.MaxStatementVersion(a.Now()) - 1
-	_, err = a.Store.Tally(ctx, kind, func(version int64) bool {
+	_, err = a.Store.TallyMachines(ctx, kind, func(version int64) bool {
 		high = max(high, min(version, most))
 		return true
 	}, nil)
 	return high, err
 }
 
-// signedView adds the values that a person needs to sign the next statement.
-func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported int64) {
-	value := func(g rotation.Signed) string {
-		if st, _, err := signedconfig.Read(doc.Kind, g); err == nil {
+// addSigningInputs adds the values that a person needs to sign the next statement.
+func (a *API) addSigningInputs(doc *wire.MaterialRotation, s rotation.State, reported int64) {
+	value := func(g rotation.SignedStatement) string {
+		if st, _, err := signedconfig.ParseStatement(doc.Kind, g); err == nil {
 			return st.Value()
 		}
 		return ""
 	}
 
-	doc.NextVersion, doc.Planes = max(s.High, reported)+1, a.ownURLs()
-	doc.Value = a.inUse(doc.Kind, s)
+	doc.NextVersion, doc.Planes = max(s.HighestVersion, reported)+1, a.ownURLs()
+	doc.Value = a.storedMaterial(doc.Kind, s)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)
 		if doc.FromValue == "" && s.Running() {
@@ -185,11 +185,11 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 	}
 }
 
-// inUse returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
+// storedMaterial returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
 // ends.
-func (a *API) inUse(kind string, s rotation.State) string {
+func (a *API) storedMaterial(kind string, s rotation.State) string {
 	if kind == wire.MaterialURL {
 		return a.SignedURL.InUse()
 	}
-	return a.Trust.InUse(s)
+	return a.Trust.RootInUse(s)
 }

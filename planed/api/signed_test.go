@@ -42,7 +42,7 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	young := newSoftKey(t)
 	w.giveKey("owner", young)
 
-	caller := &call{r: httptest.NewRequest("POST", "/", nil), who: store.Principal{Person: "owner"}}
+	caller := &call{r: httptest.NewRequest("POST", "/", nil), principal: store.Principal{Person: "owner"}}
 	for name, c := range map[string]struct {
 		by              ssh.Signer
 		namespace, kind string
@@ -57,13 +57,13 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	} {
 		signature, err := artifact.Sign(text, c.by, c.namespace)
 		must(t, err)
-		_, err = w.api.signing(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
+		_, err = w.api.parseSigning(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
 		if (err == nil) != (c.refusal == "") || (err != nil && !strings.Contains(err.Error(), c.refusal)) {
 			t.Errorf("%s: got %v, want the refusal %q", name, err, c.refusal)
 		}
 	}
 
-	_, err = w.api.signing(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart})
+	_, err = w.api.parseSigning(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart})
 	if err == nil || !strings.Contains(err.Error(), "requires a signed statement") {
 		t.Errorf("starting a move without a statement: got %v, want a refusal that asks for one", err)
 	}
@@ -73,9 +73,9 @@ func TestTokenAsksOnlyWithinItsScope(t *testing.T) { // R8
 	for kind, needed := range requestScopes {
 		w := newWorld(t, machine.Policy{})
 		for _, scope := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeLogs} {
-			c := &call{who: store.Principal{Kind: "token", Scopes: []string{scope}}}
+			c := &call{principal: store.Principal{Kind: "token", Scopes: []string{scope}}}
 			// The invalid line count stops a permitted request before it changes anything.
-			if err := w.api.ask(c, wire.AskRequest{Kind: kind, Lines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
+			if err := w.api.addMachineRequest(c, wire.AskRequest{Kind: kind, Lines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
 				t.Errorf("%s with scope %s: got %v", kind, scope, err)
 			}
 		}

@@ -9,100 +9,100 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// slots limits the concurrent requests per session, token, key and person. A request runs until the caller has
+// concurrencyLimiter limits the concurrent requests per session, token, key and person. A request runs until the caller has
 // read the answer, and lists can be long. Without this limit, somebody with a single token could reach
 // MaxConcurrent by reading many lists slowly. The plane would then refuse the requests of all other people.
 //
 // Requests over the limit are queued. Queued requests do not count towards MaxConcurrent.
-type slots struct {
-	mu sync.Mutex
-	of map[string]*queue
+type concurrencyLimiter struct {
+	mu             sync.Mutex
+	queueByAccount map[string]*requestQueue
 }
 
-// queue tracks the running and waiting requests of one session, token, key or person.
-type queue struct {
-	running chan struct{} // contains one element for each running request
-	all     int           // number of requests that run or wait
+// requestQueue tracks the running and waiting requests of one session, token, key or person.
+type requestQueue struct {
+	running          chan struct{} // contains one element for each running request
+	runningOrWaiting int           // number of requests that run or wait
 }
 
-// slotWait is the maximum time that a request waits for a slot. After that, the plane refuses the
+// slotTimeout is the maximum time that a request waits for a slot. After that, the plane refuses the
 // request.
-const slotWait = 10 * time.Second
+const slotTimeout = 10 * time.Second
 
-// share is the limit on concurrent requests for one session, token, key or person.
-type share struct {
-	account string
-	most    int
+// accountLimit is the limit on concurrent requests for one session, token, key or person.
+type accountLimit struct {
+	account       string
+	maxConcurrent int
 }
 
-// shares returns the concurrency limits that apply to a session or token. Each person may use a sixteenth of
+// concurrencyLimits returns the concurrency limits that apply to a session or token. Each person may use a sixteenth of
 // MaxConcurrent. The limits per session and per key are lower, so a thief who has stolen either cannot block
 // the requests that would revoke it.
-func (a *API) shares(with secret.Digest, who store.Principal) []share {
-	var all []share
+func (a *API) concurrencyLimits(with secret.Digest, who store.Principal) []accountLimit {
+	var all []accountLimit
 	part := 64
-	for _, account := range accounts(with, who) {
-		all = append(all, share{account.name, max(1, a.MaxConcurrent/part)})
+	for _, account := range changeAccounts(with, who) {
+		all = append(all, accountLimit{account.name, max(1, a.MaxConcurrent/part)})
 		part /= 2
 	}
 	return all
 }
 
-// enter waits until the request can run. On success, the caller must call the returned function when the
+// acquire waits until the request can run. On success, the caller must call the returned function when the
 // request has ended.
-func (s *slots) enter(ctx context.Context, shares []share) (leave func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, slotWait)
+func (s *concurrencyLimiter) acquire(ctx context.Context, shares []accountLimit) (leave func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, slotTimeout)
 	defer cancel()
 
 	for i, sh := range shares {
-		q := s.join(sh)
+		q := s.joinQueue(sh)
 		select {
 		case q.running <- struct{}{}:
 		case <-ctx.Done():
-			s.quit(sh, false)
-			s.leave(shares[:i])
-			return nil, errShed
+			s.leaveQueue(sh, false)
+			s.release(shares[:i])
+			return nil, errOverloaded
 		}
 	}
 
-	return func() { s.leave(shares) }, nil
+	return func() { s.release(shares) }, nil
 }
 
-func (s *slots) join(sh share) *queue {
+func (s *concurrencyLimiter) joinQueue(sh accountLimit) *requestQueue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.of == nil {
-		s.of = map[string]*queue{}
+	if s.queueByAccount == nil {
+		s.queueByAccount = map[string]*requestQueue{}
 	}
 
-	q := s.of[sh.account]
+	q := s.queueByAccount[sh.account]
 	if q == nil {
-		q = &queue{running: make(chan struct{}, sh.most)}
-		s.of[sh.account] = q
+		q = &requestQueue{running: make(chan struct{}, sh.maxConcurrent)}
+		s.queueByAccount[sh.account] = q
 	}
 
-	q.all++
+	q.runningOrWaiting++
 	return q
 }
 
-// leave releases the slots of a request that has ended.
-func (s *slots) leave(shares []share) {
+// release releases the slots of a request that has ended.
+func (s *concurrencyLimiter) release(shares []accountLimit) {
 	for _, sh := range shares {
-		s.quit(sh, true)
+		s.leaveQueue(sh, true)
 	}
 }
 
-// quit removes a request from its queue, and deletes the queue if it is now empty. If "ran" is true, quit
+// leaveQueue removes a request from its queue, and deletes the queue if it is now empty. If "ran" is true, leaveQueue
 // also releases the request's slot.
-func (s *slots) quit(sh share, ran bool) {
+func (s *concurrencyLimiter) leaveQueue(sh accountLimit, ran bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.of[sh.account]
+	q := s.queueByAccount[sh.account]
 	if ran {
 		<-q.running
 	}
-	if q.all--; q.all == 0 {
-		delete(s.of, sh.account)
+	if q.runningOrWaiting--; q.runningOrWaiting == 0 {
+		delete(s.queueByAccount, sh.account)
 	}
 }

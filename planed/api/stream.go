@@ -11,58 +11,58 @@ import (
 	"fleet.example/fleet/core/text/redact"
 )
 
-// list is a JSON array that is being streamed to the client.
-type list struct {
-	out  *bufio.Writer
-	row  bytes.Buffer
-	enc  *json.Encoder // writes to row
-	size int           // total size of the elements so far, in bytes
-	next string        // if set, sent as the "next" field after the array
+// arrayWriter is a JSON array that is being streamed to the client.
+type arrayWriter struct {
+	out          *bufio.Writer
+	elementBuf   bytes.Buffer
+	enc          *json.Encoder // writes to row
+	bytesWritten int           // total size of the elements so far, in bytes
+	nextCursor   string        // if set, sent as the "next" field after the array
 }
 
-func (l *list) add(v any) error {
-	if l.row.Reset(); l.size > 0 {
-		l.row.WriteByte(',')
+func (l *arrayWriter) add(v any) error {
+	if l.elementBuf.Reset(); l.bytesWritten > 0 {
+		l.elementBuf.WriteByte(',')
 	}
 	if m, ok := v.(*wire.Machine); ok {
-		l.row.Write(m.AppendJSON(l.row.AvailableBuffer()))
+		l.elementBuf.Write(m.AppendJSON(l.elementBuf.AvailableBuffer()))
 	} else if err := l.enc.Encode(v); err != nil {
 		return err
 	}
-	n, err := l.out.Write(bytes.TrimSuffix(l.row.Bytes(), []byte("\n")))
-	l.size += n
+	n, err := l.out.Write(bytes.TrimSuffix(l.elementBuf.Bytes(), []byte("\n")))
+	l.bytesWritten += n
 	return err
 }
 
 var listBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10) }}
 
-// stream sends a document whose last field is an array, without holding the whole array in memory. head is the
+// streamArray sends a document whose last field is an array, without holding the whole array in memory. head is the
 // document with an empty array. The callback must call add once per element.
-func (a *API) stream(c *call, head any, each func(add func(any) error) error) error {
-	return a.streamList(c, head, func(l *list) error { return each(l.add) })
+func (a *API) streamArray(c *call, head any, each func(add func(any) error) error) error {
+	return a.streamList(c, head, func(l *arrayWriter) error { return each(l.add) })
 }
 
 // streamList is like stream, but gives the callback access to the list itself.
-func (a *API) streamList(c *call, head any, fill func(*list) error) error {
+func (a *API) streamList(c *call, head any, fill func(*arrayWriter) error) error {
 	start, err := json.Marshal(head)
 	if err != nil {
 		return err
 	}
 
-	c.giveReceipt()
+	c.setReceiptHeader()
 	h := c.w.Header()
-	h["Content-Type"] = jsonType
-	h["Cache-Control"] = noStore
+	h["Content-Type"] = jsonContentType
+	h["Cache-Control"] = noStoreHeader
 	out := listBuffers.Get().(*bufio.Writer)
 	out.Reset(c.w)
 	defer listBuffers.Put(out)
 	defer out.Reset(nil)
 
 	out.Write(start[:len(start)-len("]}")])
-	l := &list{out: out}
-	l.enc = json.NewEncoder(&l.row)
+	l := &arrayWriter{out: out}
+	l.enc = json.NewEncoder(&l.elementBuf)
 	if err := fill(l); err != nil {
-		if unavailable(err) && out.Buffered() == len(start)-len("]}")+l.size { // nothing was sent yet
+		if isStoreUnavailable(err) && out.Buffered() == len(start)-len("]}")+l.bytesWritten { // nothing was sent yet
 			return err
 		}
 		// The HTTP status may already have been sent. The plane can then report the error only by ending the
@@ -74,8 +74,8 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	}
 
 	out.WriteByte(']')
-	if l.next != "" {
-		next, _ := json.Marshal(l.next) // marshaling a string cannot fail
+	if l.nextCursor != "" {
+		next, _ := json.Marshal(l.nextCursor) // marshaling a string cannot fail
 		out.WriteString(`,"next":` + string(next))
 	}
 

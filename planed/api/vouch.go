@@ -11,11 +11,11 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// vouched identifies the caller of a request that changes access rights, and verifies the request's signature.
+// verifySignedChange identifies the caller of a request that changes access rights, and verifies the request's signature.
 // If the request is unsigned, the store decides whether the caller logged in recently enough. See package
 // vouch.
-func (a *API) vouched(c *call) (machine.By, error) {
-	by := c.by()
+func (a *API) verifySignedChange(c *call) (machine.Requester, error) {
+	by := c.requester()
 	by.Proof.NeedsTouch = a.RequireTouch
 	h := c.r.Header[wire.HeaderSignature]
 	if len(h) == 0 {
@@ -24,17 +24,17 @@ func (a *API) vouched(c *call) (machine.By, error) {
 
 	given, err := wire.ParseChangeSignature(h[0])
 	if err != nil || len(h) > 1 {
-		return by, bad("the header %s is malformed", wire.HeaderSignature)
+		return by, badRequestf("the header %s is malformed", wire.HeaderSignature)
 	}
 
 	path := c.r.URL.EscapedPath()
-	s, err := a.nonces.Change(given, wire.ChangeOf(c.r.Method, path, c.body), path)
+	s, err := a.loginVerifier.VerifyChange(given, wire.ChangeOf(c.r.Method, path, c.body), path)
 	if err == nil {
-		err = a.owned(c, s)
+		err = a.checkSigningKey(c, s)
 	}
 	if err != nil {
-		a.Log.Warn("did not accept the signature for a change of rights", "person", c.who.Person, "reason", err.Error())
-		if useless(err) {
+		a.Log.Warn("did not accept the signature for a change of rights", "person", c.principal.Person, "reason", err.Error())
+		if isSignatureError(err) {
 			err = rightschange.ErrUnsigned
 		}
 		return by, err
@@ -44,48 +44,48 @@ func (a *API) vouched(c *call) (machine.By, error) {
 	return by, nil
 }
 
-// useless reports whether err is a problem with this particular signature, so that a new one might succeed.
-func useless(err error) bool {
+// isSignatureError reports whether err is a problem with this particular signature, so that a new one might succeed.
+func isSignatureError(err error) bool {
 	return errors.Is(err, login.ErrNonce) || errors.Is(err, login.ErrKey) || errors.Is(err, login.ErrSignature) ||
 		errors.Is(err, login.ErrNoTouch) || errors.Is(err, errOthersKey)
 }
 
 var errOthersKey = errors.New("the key belongs to another user")
 
-// owned checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
+// checkSigningKey checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
 // vouch). It also marks the nonce as used.
-func (a *API) owned(c *call, s login.Signed) error {
+func (a *API) checkSigningKey(c *call, s login.VerifiedSignature) error {
 	owner, key, err := a.Store.KeyOwner(c.ctx(), s.Fingerprint)
 	switch {
 	case err != nil && !errors.Is(err, store.ErrNotFound):
 		return err
-	case err != nil || owner != c.who.Person:
+	case err != nil || owner != c.principal.Person:
 		return errOthersKey
 	case a.Now().Before(key.VouchesAt):
-		return &rightschange.YoungError{Key: key.Fingerprint, From: key.VouchesAt}
+		return &rightschange.KeyTooNewError{Key: key.Fingerprint, ValidFrom: key.VouchesAt}
 	}
 	return a.useNonce(c, s)
 }
 
-// touched identifies the person who is admitting or approving a machine. If RequireTouch is set, the person
+// verifyTouch identifies the person who is admitting or approving a machine. If RequireTouch is set, the person
 // must also touch a security key, so a stolen login session is not enough to admit a machine.
-func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error) {
-	by := c.by()
+func (a *API) verifyTouch(c *call, t *wire.Touch, subject string) (machine.Requester, error) {
+	by := c.requester()
 	if !a.RequireTouch {
 		return by, nil
 	}
 	if t == nil {
-		return by, errTouch
+		return by, errTouchRequired
 	}
 
-	s, err := a.nonces.Touch(*t, subject)
+	s, err := a.loginVerifier.VerifyTouch(*t, subject)
 	if err == nil {
-		err = a.owned(c, s)
+		err = a.checkSigningKey(c, s)
 	}
 	if err != nil {
-		a.Log.Warn("did not accept the security key's signature for an admission", "person", c.who.Person, "reason", err.Error())
-		if useless(err) {
-			err = errTouch
+		a.Log.Warn("did not accept the security key's signature for an admission", "person", c.principal.Person, "reason", err.Error())
+		if isSignatureError(err) {
+			err = errTouchRequired
 		}
 		return by, err
 	}
@@ -94,20 +94,20 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 	return by, nil
 }
 
-// unvouched turns an error from package rightschange into a response. Released versions of fleet cannot sign changes, so the
+// rightsChangeErrorDetail turns an error from package rightschange into a response. Released versions of fleet cannot sign changes, so the
 // hint suggests a new login: the signature of a recent login is accepted instead.
-func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
-	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.Shell(a.url())}
-	young := (*rightschange.YoungError)(nil)
+func (a *API) rightsChangeErrorDetail(err error) (wire.ErrorDetail, bool) {
+	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.Shell(a.currentURL())}
+	young := (*rightschange.KeyTooNewError)(nil)
 	switch {
 	case errors.Is(err, rightschange.ErrUnsigned):
-	case errors.Is(err, rightschange.ErrUntouched):
+	case errors.Is(err, rightschange.ErrTouchRequired):
 		d.Code = wire.CodeTouchRequired
 		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " +
-			printable.Shell(a.url()) + " --key ~/.ssh/id_ed25519_sk.pub"
+			printable.Shell(a.currentURL()) + " --key ~/.ssh/id_ed25519_sk.pub"
 	case errors.As(err, &young):
 		d.Code = wire.CodeForbidden // not CodeSignatureRequired, because another signature by this key would not help
-		d.Hint = "log in with an older key: fleet login " + printable.Shell(a.url()) + " --key FILE"
+		d.Hint = "log in with an older key: fleet login " + printable.Shell(a.currentURL()) + " --key FILE"
 	default:
 		return d, false
 	}

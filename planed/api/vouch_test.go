@@ -112,7 +112,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		name := rt.Method + " " + rt.Path
 		body, changesRights := changes[name]
 		if !changesRights {
-			if others[name] == "" && rt.Method != http.MethodGet && !rt.Who.own() {
+			if others[name] == "" && rt.Method != http.MethodGet && !rt.Caller.handlerAuthenticates() {
 				t.Errorf("%s: this test does not say whether it changes rights", name)
 			}
 			continue
@@ -125,7 +125,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		}
 
 		path := strings.NewReplacer("{id}", w.id, "{name}", person, "{fingerprint}", "SHA256:member").Replace(rt.Path)
-		w.clock.Advance(rightschange.Recent)
+		w.clock.Advance(rightschange.RecentLoginWindow)
 		rec := w.do(rt.Method, path, w.creds["owner"], body)
 		if rec.Code != http.StatusForbidden || codeOf(rec) != wire.CodeSignatureRequired ||
 			!strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
@@ -145,7 +145,7 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 	own, others := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
 	w.giveKey("member", others)
-	w.clock.Advance(rightschange.Youth)
+	w.clock.Advance(rightschange.NewKeyWaitPeriod)
 	young := newSoftKey(t)
 	w.giveKey("owner", young)
 
@@ -191,7 +191,7 @@ func TestOneSignatureTransfersManyMachines(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	own := newSoftKey(t)
 	w.giveKey("owner", own)
-	w.clock.Advance(rightschange.Youth)
+	w.clock.Advance(rightschange.NewKeyWaitPeriod)
 	const body = `{"to":"member"}`
 	path := func(id string) string { return wire.PathMachines + "/" + id + "/transfer" }
 	header := w.sign(own, "POST", path(w.id), body)
@@ -215,7 +215,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	w.api.RequireTouch = true
 	soft, untouched, hard := newSoftKey(t), newSK(t, "ed25519", 0), newSK(t, "ed25519", 1)
 	w.giveKey("owner", soft)
-	w.clock.Advance(rightschange.Youth)
+	w.clock.Advance(rightschange.NewKeyWaitPeriod)
 	add := func(k, by ssh.Signer) *httptest.ResponseRecorder {
 		const path = wire.PathPersons + "/owner/keys"
 		body := `{"public_key":"` + authorized(k) + `"}`
@@ -227,7 +227,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	}
 
 	w.giveKey("owner", untouched)
-	w.clock.Advance(rightschange.Youth)
+	w.clock.Advance(rightschange.NewKeyWaitPeriod)
 	for name, by := range map[string]ssh.Signer{"a software key": soft, "a key that was not touched": untouched} {
 		if rec := add(newSoftKey(t), by); rec.Code != http.StatusForbidden {
 			t.Errorf("%s: add: got status %d, body %s; want status 403", name, rec.Code, rec.Body)

@@ -19,12 +19,12 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Indexed lists the concerns that the index of machines can find, the most urgent first.
-var Indexed = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
+// IndexedKinds lists the concerns that the index of machines can find, the most urgent first.
+var IndexedKinds = slices.DeleteFunc(slices.Clone(alertkind.Kinds), func(k alertkind.Kind) bool {
 	return k.Machines == nil || k.Name == wire.ConcernStuck
 })
 
-// Candidates selects the machines that can have a concern of Indexed, unless Grace or Down excuses them. The caller sets the
+// Candidates selects the machines that can have a concern of IndexedKinds, unless RemainingGrace or ShouldHaveRestarted excuses them. The caller sets the
 // policy and the time.
 func Candidates(kind string) store.Selection {
 	m := alertkind.ByName(kind).Machines
@@ -37,14 +37,14 @@ func DiskIsLow(free, total, auditLog int64) bool {
 	return free < min(total/10, 1<<30)+2*auditLog
 }
 
-// Grace returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the
+// RemainingGrace returns how much longer a machine may stay absent before it needs attention. It ignores a bad value of the
 // label, which an older planed accepts.
-func Grace(r *machine.Row, now time.Time) time.Duration {
+func RemainingGrace(r *machine.Row, now time.Time) time.Duration {
 	allowed, _ := naming.AllowedSilence(r.Labels)
 	return max(0, allowed-max(0, now.Sub(r.LastCheckIn)))
 }
 
-// Down reports whether an agent that has stopped for this reason should have started again.
-func Down(reason string) bool {
+// ShouldHaveRestarted reports whether an agent that has stopped for this reason should have started again.
+func ShouldHaveRestarted(reason string) bool {
 	return reason != wire.ReasonPerson && reason != wire.ReasonUninstall && reason != wire.ReasonRevoked
 }

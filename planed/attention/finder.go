@@ -14,23 +14,23 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Orders is the part of the plane's store that Finder.Stuck, EachFailure and PausedBatches read.
-type Orders interface {
+// OrderStore is the part of the plane's store that Finder.StuckMachines, EachFailure and PausedBatches read.
+type OrderStore interface {
 	Epoch() machine.Epoch
-	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
-	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
-	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
+	Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) ([]*order.Order, uint64, error)
+	OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
+	Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error)
 }
 
 // Finder finds what needs attention at one moment. It considers only the orders and batches that By may see.
 type Finder struct {
-	Orders Orders
+	Orders OrderStore
 	Policy machine.Policy
-	By     machine.By
+	By     machine.Requester
 	Now    time.Time
 }
 
-func (s Finder) selection(sel store.Selection) store.Selection {
+func (s Finder) withPolicyAndTime(sel store.Selection) store.Selection {
 	sel.Policy, sel.Now = s.Policy, s.Now
 	return sel
 }
@@ -41,7 +41,7 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.Mac
 	inState := map[string]int{wire.ConcernSilent: stats.Silent, wire.ConcernDown: stats.Stopped, wire.ConcernBlocked: stats.Blocked,
 		wire.ConcernClone: stats.Clones, wire.ConcernNever: stats.Never}
 	concerns := []wire.Concern{}
-	for _, kind := range Indexed {
+	for _, kind := range IndexedKinds {
 		atMost := inState[kind.Name]
 		if code := kind.Machines.Blocker; code != "" {
 			atMost = stats.Blockers[code]
@@ -50,7 +50,7 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.Mac
 			continue
 		}
 
-		c, err := s.concern(ctx, lists, kind.Name, atMost, names)
+		c, err := s.findConcern(ctx, lists, kind.Name, atMost, names)
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +59,7 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.Mac
 		}
 	}
 
-	stuck, err := s.Stuck(ctx)
+	stuck, err := s.StuckMachines(ctx)
 	if len(stuck) > 0 {
 		concerns = append(concerns, concernOf(wire.ConcernStuck, stuck, len(stuck), names))
 	}
@@ -71,24 +71,24 @@ func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.C
 	return wire.Concern{Kind: kind, Count: count, FirstMachines: keys[:min(len(keys), names)]}
 }
 
-// concern reads the rows of only those machines that may have an excuse.
-func (s Finder) concern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
-	sel := s.selection(Candidates(kind))
+// findConcern reads the rows of only those machines that may have an excuse.
+func (s Finder) findConcern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
+	sel := s.withPolicyAndTime(Candidates(kind))
 	if kind == wire.ConcernDown {
-		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool {
-			return Down(r.Reported.Reason) && Grace(r, s.Now) == 0 && r.Reported.BehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
+		down, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool {
+			return ShouldHaveRestarted(r.Reported.Reason) && RemainingGrace(r, s.Now) == 0 && r.Reported.BehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
 		})
 		return concernOf(kind, down, len(down), names), err
 	}
 
 	if kind == wire.ConcernMTLS { // a laptop may be behind any firewall while it is allowed to be away
-		cutOff, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) == 0 })
+		cutOff, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingGrace(r, s.Now) == 0 })
 		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
 
 	excused := map[wire.MachineSortKey]bool{}
 	if kind == wire.ConcernSilent {
-		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
+		if err := s.addAllowedAbsences(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
 
@@ -110,8 +110,8 @@ func (s Finder) concern(ctx context.Context, lists store.Lists, kind string, cou
 	return concernOf(kind, first, count-len(excused), names), err
 }
 
-// findSleepers adds the selected machines that are within their allowed silence to the set.
-func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
+// addAllowedAbsences adds the selected machines that are within their allowed silence to the set.
+func (s Finder) addAllowedAbsences(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
 	const prefix = naming.SilenceLabel + "="
 	labels, err := lists.Labels(ctx, prefix, store.MaxGroups)
 	if err != nil {
@@ -120,7 +120,7 @@ func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 
 	for _, label := range labels {
 		sel.Labels = wire.Selector{{Key: naming.SilenceLabel, Value: label[len(prefix):]}}
-		asleep, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) > 0 })
+		asleep, err := machinesWhere(ctx, lists, sel, func(r *machine.Row) bool { return RemainingGrace(r, s.Now) > 0 })
 		if err != nil {
 			return err
 		}
@@ -132,8 +132,8 @@ func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 	return nil
 }
 
-// matching returns the selected machines whose rows pass a test, sorted by name.
-func matching(ctx context.Context, lists store.Lists, sel store.Selection, test func(*machine.Row) bool) (found []wire.MachineSortKey, err error) {
+// machinesWhere returns the selected machines whose rows pass a test, sorted by name.
+func machinesWhere(ctx context.Context, lists store.Lists, sel store.Selection, test func(*machine.Row) bool) (found []wire.MachineSortKey, err error) {
 	keys, err := lists.FindMachines(ctx, sel, wire.MachineSortKey{}, math.MaxInt)
 	if err != nil {
 		return nil, err
@@ -147,11 +147,11 @@ func matching(ctx context.Context, lists store.Lists, sel store.Selection, test 
 	return found, err
 }
 
-// Stuck returns the machines that are present, but whose orders do not proceed, sorted by name.
-func (s Finder) Stuck(ctx context.Context) ([]wire.MachineSortKey, error) {
+// StuckMachines returns the machines that are present, but whose orders do not proceed, sorted by name.
+func (s Finder) StuckMachines(ctx context.Context) ([]wire.MachineSortKey, error) {
 	stuck := map[wire.MachineSortKey]bool{}
-	err := s.Orders.OverdueOrders(ctx, s.selection(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
-		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.Stuck(&m, s.Now) {
+	err := s.Orders.OverdueOrders(ctx, s.withPolicyAndTime(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
+		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.IsStuck(&m, s.Now) {
 			stuck[wire.MachineSortKey{Name: m.Name, ID: m.ID}] = true
 		}
 	})
@@ -173,13 +173,13 @@ func (s Finder) EachFailure(ctx context.Context, visit func(*order.Order)) error
 	}
 }
 
-// Rows is the part of the store from which FailedBatches takes the names of machines.
-type Rows interface {
+// MachineStore is the part of the store from which FailedBatches takes the names of machines.
+type MachineStore interface {
 	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 }
 
 // FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
-func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batches []wire.FailedBatch, _ error) {
+func (s Finder) FailedBatches(ctx context.Context, from MachineStore) (orders int, batches []wire.FailedBatch, _ error) {
 	var machines []string
 	err := s.EachFailure(ctx, func(o *order.Order) {
 		orders++
@@ -201,7 +201,7 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 
 		b := &batches[i]
 		b.Count++
-		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndAt(s.Now))
+		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EffectiveEnd(s.Now))
 		if o.Code == wire.OrderNotAllowed {
 			b.NotAllowed++
 		}
@@ -209,7 +209,7 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 			b.LackFiles++
 		}
 
-		if o.Voided() {
+		if o.IsVoided() {
 			b.Voided++
 		}
 		if o.Retrying {

@@ -26,8 +26,8 @@ type Event struct {
 // Genesis is the head of an empty chain.
 var Genesis = wire.AuditHead{Hash: wire.AuditGenesis}
 
-// Link builds the audit entry for e, chained to the entry that "head" identifies.
-func Link(head wire.AuditHead, e Event) wire.AuditEntry {
+// NextEntry builds the audit entry for e, chained to the entry that "head" identifies.
+func NextEntry(head wire.AuditHead, e Event) wire.AuditEntry {
 	entry := wire.AuditEntry{
 		Seq: head.Seq + 1,
 		// The hash covers the wire format, which has a precision of milliseconds.
@@ -46,9 +46,9 @@ func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 // Head is the head of a chain that ends with e.
 func Head(e wire.AuditEntry) wire.AuditHead { return wire.AuditHead{Seq: e.Seq, Hash: e.Hash} }
 
-// Next returns the head of the chain after appending e, or an error if e does not follow the given
+// VerifyNext returns the head of the chain after appending e, or an error if e does not follow the given
 // head.
-func Next(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) {
+func VerifyNext(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) {
 	sum, ok := e.ComputeHash()
 	switch {
 	case e.Seq != head.Seq+1:

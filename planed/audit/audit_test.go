@@ -21,7 +21,7 @@ func chain(n int) []wire.AuditEntry {
 	head := Genesis
 	var all []wire.AuditEntry
 	for i := range n {
-		e := Link(head, Event{
+		e := NextEntry(head, Event{
 			At:      time.Unix(int64(i), 123456789),
 			Actor:   "person:dana",
 			Action:  "machine.admit",
@@ -38,7 +38,7 @@ func verify(all []wire.AuditEntry) error {
 	head := Genesis
 	for _, e := range all {
 		var err error
-		if head, err = Next(head, e); err != nil {
+		if head, err = VerifyNext(head, e); err != nil {
 			return err
 		}
 	}
@@ -57,7 +57,7 @@ func TestAlteredChainIsDetected(t *testing.T) {
 		"removed": func(c []wire.AuditEntry) []wire.AuditEntry { return append(c[:2:2], c[3:]...) },
 		"swapped": func(c []wire.AuditEntry) []wire.AuditEntry { c[2], c[3] = c[3], c[2]; return c },
 		"relinked": func(c []wire.AuditEntry) []wire.AuditEntry {
-			e := Link(Head(c[1]), Event{Actor: "person:mo"})
+			e := NextEntry(Head(c[1]), Event{Actor: "person:mo"})
 			c[2] = e
 			return c
 		},
@@ -76,7 +76,7 @@ type source struct {
 	file    string // the sink's file, if the test expects it to be set aside
 }
 
-func (s *source) After(_ context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
+func (s *source) EntriesAfter(_ context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	end := min(len(s.entries), int(seq)+2)
@@ -87,7 +87,7 @@ func (s *source) After(_ context.Context, seq uint64) (wire.Audit, <-chan struct
 	return log, s.changed, nil
 }
 
-func (s *source) SetAside(context.Context, wire.AuditEntry) error {
+func (s *source) SetSinkFileAside(context.Context, wire.AuditEntry) error {
 	if s.file == "" {
 		return errors.New("the log has not gone back in time")
 	}
@@ -101,7 +101,7 @@ func TestSinkStartsOverAfterRollback(t *testing.T) {
 				before := chain(5)
 				after := slices.Clone(before[:2])
 				for len(after) < entries {
-					after = append(after, Link(Head(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
+					after = append(after, NextEntry(Head(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
 				}
 
 				src := &source{entries: before, changed: make(chan struct{}), file: filepath.Join(t.TempDir(), "audit.log")}
@@ -117,7 +117,7 @@ func TestSinkStartsOverAfterRollback(t *testing.T) {
 
 				for path, want := range map[string][]wire.AuditEntry{src.file + ".aside": before, src.file: after} {
 					text, _ := os.ReadFile(path)
-					got, err := ReadCopy(bytes.NewReader(text), func(wire.AuditEntry) bool { return true })
+					got, err := VerifyCopy(bytes.NewReader(text), func(wire.AuditEntry) bool { return true })
 					if err != nil || got.First != 1 || got.Last != Head(want[len(want)-1]) {
 						t.Errorf("%s has the entries %+v (%v), want a whole log of %d", path, got, err, len(want))
 					}
@@ -212,7 +212,7 @@ func TestSinkContinuesInNewFileAfterReopen(t *testing.T) {
 			t.Fatal("the sink reports no error")
 		}
 
-		time.Sleep(retryAfter)
+		time.Sleep(retryDelay)
 		synctest.Wait()
 		for name, want := range map[string]int{file + ".1": 2, file: 3} {
 			if text, _ := os.ReadFile(name); strings.Count(string(text), "\n") != want {

@@ -12,14 +12,14 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// maxLine is the maximum line length in an exported audit log, in bytes.
-const maxLine = 1 << 20
+// maxLineBytes is the maximum line length in an exported audit log, in bytes.
+const maxLineBytes = 1 << 20
 
 // Read reads a copy of the audit log: one JSON entry per line, as written by the sink, "planed audit
 // export" and "fleet audit --jsonl". It calls f for every entry. Errors contain the line number.
 func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 	lines := bufio.NewScanner(textfile.NewReader(r))
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLineBytes)
 	for n := 1; lines.Scan(); n++ {
 		line := bytes.TrimSpace(lines.Bytes())
 		if len(line) == 0 {
@@ -43,33 +43,33 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 	return lines.Err()
 }
 
-// Copied is the range of audit entries that ReadCopy has verified.
-type Copied struct {
+// VerifiedRange is the range of audit entries that VerifyCopy has verified.
+type VerifiedRange struct {
 	First uint64         // number of the first entry; 0 if there is none
 	Last  wire.AuditHead // the last entry; its Seq is 0 if there is none
 }
 
-// errEnough is returned by a callback to stop Read early.
-var errEnough = errors.New("enough")
+// errStopReading is returned by a callback to stop Read early.
+var errStopReading = errors.New("enough")
 
-// ReadCopy verifies the hash chain in a copy of the audit log. It stops at the first entry for which
+// VerifyCopy verifies the hash chain in a copy of the audit log. It stops at the first entry for which
 // "want" returns false.
-func ReadCopy(r io.Reader, want func(wire.AuditEntry) bool) (c Copied, err error) {
+func VerifyCopy(r io.Reader, want func(wire.AuditEntry) bool) (c VerifiedRange, err error) {
 	head := Genesis
 	err = Read(r, func(e wire.AuditEntry) error {
 		if !want(e) {
-			return errEnough
+			return errStopReading
 		}
 		if c.First == 0 {
 			if c.First = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
 				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			}
 		}
-		head, err = Next(head, e)
+		head, err = VerifyNext(head, e)
 		c.Last = head
 		return err
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopReading) {
 		err = nil
 	}
 

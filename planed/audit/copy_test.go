@@ -13,7 +13,7 @@ import (
 func copyOf(n int) (lines []string, heads []wire.AuditHead) {
 	head := Genesis
 	for range n {
-		e := Link(head, Event{At: time.Unix(1, 0), Actor: "person:dana", Action: "machine.admit", Subject: "machine:x"})
+		e := NextEntry(head, Event{At: time.Unix(1, 0), Actor: "person:dana", Action: "machine.admit", Subject: "machine:x"})
 		head = Head(e)
 		b, _ := json.Marshal(e)
 		lines, heads = append(lines, string(b)), append(heads, head)
@@ -26,12 +26,12 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 	before := func(seq uint64) func(wire.AuditEntry) bool {
 		return func(e wire.AuditEntry) bool { return e.Seq < seq }
 	}
-	c, err := ReadCopy(strings.NewReader(strings.Join(lines, "\n")), before(5))
+	c, err := VerifyCopy(strings.NewReader(strings.Join(lines, "\n")), before(5))
 	if err != nil || c.First != 1 || c.Last != heads[3] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
 	}
 
-	c, err = ReadCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
+	c, err = VerifyCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
 	if err != nil || c.First != 3 || c.Last != heads[5] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
 	}
@@ -40,9 +40,9 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 		"a missing entry": lines[0] + "\n" + lines[2],
 		"a changed entry": strings.Replace(lines[0], "dana", "mo", 1),
 		"another file":    "a,b,c",
-		"a long line":     strings.Repeat(" ", maxLine+1),
+		"a long line":     strings.Repeat(" ", maxLineBytes+1),
 	} {
-		if _, err := ReadCopy(strings.NewReader(bad), before(99)); err == nil {
+		if _, err := VerifyCopy(strings.NewReader(bad), before(99)); err == nil {
 			t.Errorf("%s is accepted", name)
 		}
 	}
@@ -54,7 +54,7 @@ func FuzzReadCopy(f *testing.F) {
 	f.Add(lines[1] + "\r\n\n" + lines[2])
 	f.Add("{}\n")
 	f.Fuzz(func(t *testing.T, s string) {
-		c, err := ReadCopy(strings.NewReader(s), func(wire.AuditEntry) bool { return true })
+		c, err := VerifyCopy(strings.NewReader(s), func(wire.AuditEntry) bool { return true })
 		if err == nil && c.Last.Seq < c.First {
 			t.Errorf("ReadCopy: got %+v, want an error or a range in order", c)
 		}

@@ -20,11 +20,11 @@ import (
 
 // Source provides the entries for a sink.
 type Source interface {
-	// After returns the log's head, and up to a few hundred entries that follow the entry with the number seq. It also
+	// EntriesAfter returns the log's head, and up to a few hundred entries that follow the entry with the number seq. It also
 	// returns a channel that is closed when the log changes.
-	After(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error)
-	// SetAside renames the sink's file, whose last entry the log no longer contains.
-	SetAside(ctx context.Context, last wire.AuditEntry) error
+	EntriesAfter(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error)
+	// SetSinkFileAside renames the sink's file, whose last entry the log no longer contains.
+	SetSinkFileAside(ctx context.Context, last wire.AuditEntry) error
 }
 
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
@@ -32,15 +32,15 @@ type Source interface {
 // it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog and
 // standard output cannot be read back, so they receive only new entries.
 type Sink struct {
-	last  wire.AuditEntry // the last entry that was copied; only its Seq is certain to be set
-	path  string          // empty unless the sink is a file
-	write func(line []byte) error
-	close func() error
+	lastCopied wire.AuditEntry // the last entry that was copied; only its Seq is certain to be set
+	path       string          // empty unless the sink is a file
+	write      func(line []byte) error
+	close      func() error
 
-	moved bool // the file may have been renamed, and is not open again yet
+	needsReopen bool // the file may have been renamed, and is not open again yet
 
-	copied atomic.Uint64
-	reopen chan struct{} // nil unless the sink is a file
+	copiedSeq      atomic.Uint64
+	reopenRequests chan struct{} // nil unless the sink is a file
 
 	mu  sync.Mutex
 	err error
@@ -55,7 +55,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 			_, err := stdout.Write(line)
 			return err
 		}
-		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: write, close: func() error { return nil }}, nil
+		return &Sink{lastCopied: wire.AuditEntry{Seq: head.Seq}, write: write, close: func() error { return nil }}, nil
 	}
 
 	if target == "syslog" {
@@ -63,7 +63,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		if err != nil {
 			return nil, fmt.Errorf("cannot open the audit sink: %w", err)
 		}
-		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
+		return &Sink{lastCopied: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
 
 	return openFile(target)
@@ -85,7 +85,7 @@ func openFile(target string) (*Sink, error) {
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
 	}
 
-	return &Sink{last: last, path: target, reopen: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
+	return &Sink{lastCopied: last, path: target, reopenRequests: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
 		n, err := f.Write(b)
 		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
 			if cut := f.Truncate(end); cut != nil {
@@ -102,12 +102,12 @@ func openFile(target string) (*Sink, error) {
 // Reopen does not block, and does nothing for other sinks.
 func (s *Sink) Reopen() {
 	select {
-	case s.reopen <- struct{}{}:
+	case s.reopenRequests <- struct{}{}:
 	default:
 	}
 }
 
-func (s *Sink) switchFile() error {
+func (s *Sink) reopenFile() error {
 	next, err := openFile(s.path)
 	if err != nil {
 		return err
@@ -117,11 +117,11 @@ func (s *Sink) switchFile() error {
 	return nil
 }
 
-// Last returns the entry that ended the file when the sink was opened. Its Hash is empty if there is none. Call it before Run.
-func (s *Sink) Last() wire.AuditEntry { return s.last }
+// LastEntryAtOpen returns the entry that ended the file when the sink was opened. Its Hash is empty if there is none. Call it before Run.
+func (s *Sink) LastEntryAtOpen() wire.AuditEntry { return s.lastCopied }
 
-// Copied is the number of the last entry that the sink has copied.
-func (s *Sink) Copied() uint64 { return s.copied.Load() }
+// CopiedSeq is the number of the last entry that the sink has copied.
+func (s *Sink) CopiedSeq() uint64 { return s.copiedSeq.Load() }
 
 // Close closes the sink. It is needed only if Run was never called.
 func (s *Sink) Close() error { return s.close() }
@@ -157,29 +157,29 @@ func lastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
 	return last, end, f.Truncate(end)
 }
 
-// retryAfter is the time between an error and the next attempt to write.
-const retryAfter = 5 * time.Second
+// retryDelay is the time between an error and the next attempt to write.
+const retryDelay = 5 * time.Second
 
 // Run copies entries until ctx ends, then closes the sink.
 func (s *Sink) Run(ctx context.Context, src Source) {
 	defer s.Close()
-	s.copied.Store(s.last.Seq)
+	s.copiedSeq.Store(s.lastCopied.Seq)
 	for {
-		log, more, err := src.After(ctx, s.last.Seq)
-		diverged := err == nil && !s.continues(log)
+		log, more, err := src.EntriesAfter(ctx, s.lastCopied.Seq)
+		diverged := err == nil && !s.isContinuedBy(log)
 		switch {
 		case diverged:
 			err = s.StartOver(ctx, src, log.Head)
 		case err == nil:
-			err = s.copy(log.Entries)
+			err = s.writeEntries(log.Entries)
 		}
 
-		s.set(err)
+		s.setErr(err)
 		var retry <-chan time.Time
 		switch {
 		case err != nil:
-			more, retry = nil, time.After(retryAfter)
-		case (diverged || len(log.Entries) > 0) && len(s.reopen) == 0:
+			more, retry = nil, time.After(retryDelay)
+		case (diverged || len(log.Entries) > 0) && len(s.reopenRequests) == 0:
 			continue
 		}
 
@@ -188,53 +188,53 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 			return
 		case <-more:
 		case <-retry:
-		case <-s.reopen:
-			s.moved = true
+		case <-s.reopenRequests:
+			s.needsReopen = true
 		}
 	}
 }
 
-// continues reports whether a page of the log continues what was copied. It does not if the store has gone back in time.
-func (s *Sink) continues(log wire.Audit) bool {
+// isContinuedBy reports whether a page of the log continues what was copied. It does not if the store has gone back in time.
+func (s *Sink) isContinuedBy(log wire.Audit) bool {
 	switch {
-	case log.Head.Seq < s.last.Seq:
+	case log.Head.Seq < s.lastCopied.Seq:
 		return false
-	case s.last.Hash == "" || s.path == "":
+	case s.lastCopied.Hash == "" || s.path == "":
 		return true
-	case log.Head.Seq == s.last.Seq:
-		return log.Head.Hash == s.last.Hash
+	case log.Head.Seq == s.lastCopied.Seq:
+		return log.Head.Hash == s.lastCopied.Hash
 	}
-	return len(log.Entries) == 0 || log.Entries[0].Seq > s.last.Seq+1 || log.Entries[0].Prev == s.last.Hash
+	return len(log.Entries) == 0 || log.Entries[0].Seq > s.lastCopied.Seq+1 || log.Entries[0].Prev == s.lastCopied.Hash
 }
 
 // StartOver sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
 // It must not be called during Run.
 func (s *Sink) StartOver(ctx context.Context, src Source, head wire.AuditHead) error {
 	if s.path == "" {
-		s.last = wire.AuditEntry{Seq: max(head.Seq, 1) - 1}
+		s.lastCopied = wire.AuditEntry{Seq: max(head.Seq, 1) - 1}
 		return nil
 	}
-	if err := src.SetAside(ctx, s.last); err != nil {
+	if err := src.SetSinkFileAside(ctx, s.lastCopied); err != nil {
 		return fmt.Errorf("the store has lost entries, and the --audit-sink file cannot be set aside: %w", err)
 	}
-	s.last = wire.AuditEntry{}
-	s.moved = true
-	s.copied.Store(0)
+	s.lastCopied = wire.AuditEntry{}
+	s.needsReopen = true
+	s.copiedSeq.Store(0)
 	return nil
 }
 
-func (s *Sink) copy(entries []wire.AuditEntry) error {
-	if s.moved {
-		if err := s.switchFile(); err != nil {
+func (s *Sink) writeEntries(entries []wire.AuditEntry) error {
+	if s.needsReopen {
+		if err := s.reopenFile(); err != nil {
 			return err
 		}
-		s.moved = false
+		s.needsReopen = false
 	}
 
 	for _, e := range entries {
-		if s.last.Hash != "" && e.Prev != s.last.Hash && s.path != "" {
+		if s.lastCopied.Hash != "" && e.Prev != s.lastCopied.Hash && s.path != "" {
 			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed",
-				e.Seq, s.last.Seq)
+				e.Seq, s.lastCopied.Seq)
 		}
 
 		line, err := json.Marshal(e)
@@ -246,14 +246,14 @@ func (s *Sink) copy(entries []wire.AuditEntry) error {
 			return err
 		}
 
-		s.last = e
-		s.copied.Store(e.Seq)
+		s.lastCopied = e
+		s.copiedSeq.Store(e.Seq)
 	}
 
 	return nil
 }
 
-func (s *Sink) set(err error) {
+func (s *Sink) setErr(err error) {
 	s.mu.Lock()
 	s.err = err
 	s.mu.Unlock()

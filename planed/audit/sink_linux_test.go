@@ -64,7 +64,7 @@ func fullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	time.Sleep(retryAfter)
+	time.Sleep(retryDelay)
 	synctest.Wait()
 	if n := strings.Count(read(), "\n"); n != len(all) {
 		t.Fatalf("the file has %d entries, want %d", n, len(all))

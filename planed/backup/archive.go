@@ -23,13 +23,13 @@ import (
 // digester computes what the signature covers.
 type digester struct{ hash.Hash }
 
-// through returns the content of the next file. The caller must read all of it.
-func (d digester) through(name string, size int64, content io.Reader) io.Reader {
+// hashFile returns the content of the next file. The caller must read all of it.
+func (d digester) hashFile(name string, size int64, content io.Reader) io.Reader {
 	fmt.Fprintf(d, "%d %s %d\n", len(name), name, size)
 	return io.TeeReader(content, d)
 }
 
-func (d digester) hex() string { return hex.EncodeToString(d.Sum(nil)) }
+func (d digester) hexDigest() string { return hex.EncodeToString(d.Sum(nil)) }
 
 // Writer writes a backup. It keeps no plain text anywhere.
 type Writer struct {
@@ -60,7 +60,7 @@ func (w *Writer) Add(name string, content []byte) error {
 }
 
 func (w *Writer) add(name string, size int64, content io.Reader) error {
-	return tarfiles.Add(w.archive, name, size, w.digest.through(name, size, content))
+	return tarfiles.Add(w.archive, name, size, w.digest.hashFile(name, size, content))
 }
 
 // AddPart writes the files of a tar archive below a directory, which they cannot leave.
@@ -70,11 +70,11 @@ func (w *Writer) AddPart(dir string, part io.Reader) error {
 
 // Finish ends the backup. sign() returns the result of Sign.
 func (w *Writer) Finish(sign func(digest string) ([]byte, error)) error {
-	text, err := sign(w.digest.hex())
+	text, err := sign(w.digest.hexDigest())
 	if err != nil {
 		return err
 	}
-	if _, err := signerOf(text, w.digest.hex()); err != nil {
+	if _, err := verifySignature(text, w.digest.hexDigest()); err != nil {
 		return err
 	}
 	return errors.Join(w.Add(signatureFile, text), w.archive.Close(), w.compressed.Close(), w.encrypted.Close())
@@ -82,8 +82,8 @@ func (w *Writer) Finish(sign func(digest string) ([]byte, error)) error {
 
 // Archive is a verified backup. Its file must stay open.
 type Archive struct {
-	plain io.ReaderAt
-	size  int64
+	plaintext io.ReaderAt
+	size      int64
 }
 
 // Open verifies a backup against the key's pin.
@@ -98,7 +98,7 @@ func Open(file io.ReaderAt, size int64, key recoverykey.Key) (*Archive, error) {
 	}
 
 	a := new(Archive)
-	a.plain, a.size, err = age.DecryptReaderAt(file, size, identity)
+	a.plaintext, a.size, err = age.DecryptReaderAt(file, size, identity)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, fault.New(fault.Refused, "other_recovery_key", "it was encrypted for a different recovery key").
 			WithHint("use --recovery-key to specify the key that the server had when the backup was made")
@@ -131,14 +131,14 @@ func beginsWith(file io.ReaderAt, magic string) bool {
 func (a *Archive) verify() (pin string, err error) {
 	digest := digester{sha256.New()}
 	var signed []byte
-	err = a.Each(func(name string, size int64, content io.Reader) (err error) {
+	err = a.Walk(func(name string, size int64, content io.Reader) (err error) {
 		switch {
 		case signed != nil:
 			err = errors.New("it contains an unexpected file after the signature")
 		case name == signatureFile && size <= maxSignature:
 			signed, err = io.ReadAll(content)
 		default:
-			_, err = io.Copy(io.Discard, digest.through(name, size, content))
+			_, err = io.Copy(io.Discard, digest.hashFile(name, size, content))
 		}
 		return err
 	})
@@ -146,13 +146,13 @@ func (a *Archive) verify() (pin string, err error) {
 		return "", err
 	}
 
-	return signerOf(signed, digest.hex())
+	return verifySignature(signed, digest.hexDigest())
 }
 
-// Each visits all files.
-func (a *Archive) Each(visit tarfiles.VisitFunc) error {
+// Walk visits all files.
+func (a *Archive) Walk(visit tarfiles.VisitFunc) error {
 	const gzipMagic = "\x1f\x8b" // RFC 1952; a tar archive begins with a file's name
-	plain := io.NewSectionReader(a.plain, 0, a.size)
+	plain := io.NewSectionReader(a.plaintext, 0, a.size)
 	if !beginsWith(plain, gzipMagic) {
 		return tarfiles.Walk(plain, visit)
 	}
@@ -163,10 +163,10 @@ func (a *Archive) Each(visit tarfiles.VisitFunc) error {
 	return tarfiles.Walk(archive, visit)
 }
 
-// Read returns one file of at most "limit" bytes.
-func (a *Archive) Read(wanted string, limit int64) (text []byte, err error) {
+// ReadFile returns one file of at most "limit" bytes.
+func (a *Archive) ReadFile(wanted string, limit int64) (text []byte, err error) {
 	errFound := errors.New("found")
-	err = a.Each(func(name string, size int64, content io.Reader) (err error) {
+	err = a.Walk(func(name string, size int64, content io.Reader) (err error) {
 		if name != wanted || size > limit {
 			return nil
 		}
@@ -189,7 +189,7 @@ func (a *Archive) Read(wanted string, limit int64) (text []byte, err error) {
 // WritePart writes the tar archive that Writer.AddPart has got.
 func (a *Archive) WritePart(w io.Writer, dir string) error {
 	part := tar.NewWriter(w)
-	err := a.Each(func(name string, size int64, content io.Reader) error {
+	err := a.Walk(func(name string, size int64, content io.Reader) error {
 		if within, found := strings.CutPrefix(name, dir+"/"); found {
 			return tarfiles.Add(part, within, size, content)
 		}

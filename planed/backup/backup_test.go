@@ -31,14 +31,14 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func newAuthority() *ca.Server {
+func newAuthority() *ca.Authority {
 	rootKey := must(ca.NewKey())
-	a := &ca.Server{Root: must(ca.NewRoot(rootKey, time.Now())), Key: must(ca.NewKey())}
-	a.Intermediate = must(ca.NewIntermediate(a.Root, rootKey, a.Key, time.Now()))
+	a := &ca.Authority{Root: must(ca.NewRoot(rootKey, time.Now())), IntermediateKey: must(ca.NewKey())}
+	a.Intermediate = must(ca.NewIntermediate(a.Root, rootKey, a.IntermediateKey, time.Now()))
 	return a
 }
 
-func newBackup(t testing.TB, a *ca.Server, key recoverykey.Key, content string) *bytes.Reader {
+func newBackup(t testing.TB, a *ca.Authority, key recoverykey.Key, content string) *bytes.Reader {
 	var file bytes.Buffer
 	w := must(NewWriter(&file, key.Recipient))
 	err := errors.Join(w.Add("plane/ab", []byte(content)), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
@@ -53,7 +53,7 @@ func decrypt(key recoverykey.Key, file io.Reader) io.Reader {
 }
 
 // plainBackup returns the tar archive in a backup. Older versions encrypt that archive without compressing it.
-func plainBackup(t testing.TB, a *ca.Server, key recoverykey.Key) []byte {
+func plainBackup(t testing.TB, a *ca.Authority, key recoverykey.Key) []byte {
 	return must(io.ReadAll(must(gzip.NewReader(decrypt(key, newBackup(t, a, key, "the content"))))))
 }
 
@@ -66,7 +66,7 @@ func TestBackupIsCompressed(t *testing.T) {
 		t.Errorf("the backup has %d bytes", file.Size())
 	}
 
-	if got := must(must(Open(file, file.Size(), key)).Read("plane/ab", 2<<20)); string(got) != content {
+	if got := must(must(Open(file, file.Size(), key)).ReadFile("plane/ab", 2<<20)); string(got) != content {
 		t.Error("the content has changed")
 	}
 	if _, err := Open(file, file.Size()-1, key); fault.CodeOf(err) != "backup_altered" {
@@ -146,7 +146,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add(must(io.ReadAll(decrypt(key, newBackup(f, a, key, "the content")))))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		file := encrypt(key, plain)
-		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.Read("plane/ab", 100))) != "the content" {
+		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.ReadFile("plane/ab", 100))) != "the content" {
 			t.Error("opened other content")
 		}
 	})
@@ -154,7 +154,7 @@ func FuzzOpen(f *testing.F) {
 
 func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 	free := int64(1 << 40)
-	d := Dir{Path: t.TempDir(), Free: func(string) (int64, error) { return free, nil }}
+	d := Dir{Path: t.TempDir(), FreeBytes: func(string) (int64, error) { return free, nil }}
 	add := func(day int) (string, error) {
 		return d.Add(time.Date(2026, 1, day, 3, 15, 0, 0, time.UTC), func(w io.Writer) error {
 			_, err := fmt.Fprint(w, day)
@@ -164,7 +164,7 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 
 	expect := func(count int, latest string) {
 		t.Helper()
-		got := string(must(os.ReadFile(filepath.Join(d.Path, Latest))))
+		got := string(must(os.ReadFile(filepath.Join(d.Path, LatestLink))))
 		if files := must(os.ReadDir(d.Path)); len(files) != count+2 || got != latest {
 			t.Fatalf("the latest is %s among %v, want %s among %d backups", got, files, latest, count)
 		}
@@ -175,17 +175,17 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 		must(add(day))
 	}
 
-	expect(Kept, "20")
-	if !must(os.Lstat(filepath.Join(d.Path, Latest))).Mode().IsRegular() {
+	expect(MaxBackups, "20")
+	if !must(os.Lstat(filepath.Join(d.Path, LatestLink))).Mode().IsRegular() {
 		t.Error("rsync -a would copy only a link")
 	}
 
 	must(add(1)) // the clock was set back
-	expect(Kept, "1")
+	expect(MaxBackups, "1")
 	for _, c := range []struct {
 		free  int64
 		count int
-	}{{minFreeBytes, Kept}, {0, 1}} {
+	}{{minFreeBytes, MaxBackups}, {0, 1}} {
 		free = c.free
 		if _, err := add(21); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("add(21): got %v, want syscall.ENOSPC", err)

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// Latest is the name of a hard link to the newest backup in a Dir. Of a symbolic link, rsync -a would copy only the link.
-	Latest = "latest.backup"
-	// Kept is the number of backups in a Dir: a week of nights.
-	Kept = 7
+	// LatestLink is the name of a hard link to the newest backup in a Dir. Of a symbolic link, rsync -a would copy only the link.
+	LatestLink = "latest.backup"
+	// MaxBackups is the number of backups in a Dir: a week of nights.
+	MaxBackups = 7
 	// minFreeBytes stay free on the disk, so that a backup does not stop the plane.
 	minFreeBytes = 128 << 20
 
@@ -29,8 +29,8 @@ const (
 
 // Dir is a directory of backups. Only one process may add to it at a time.
 type Dir struct {
-	Path string
-	Free func(path string) (bytes int64, err error) // FreeBytes, except in tests
+	Path      string
+	FreeBytes func(path string) (bytes int64, err error) // FreeBytes, except in tests
 }
 
 // FreeBytes returns how much every account can still write to the file system of a path.
@@ -51,7 +51,7 @@ func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
 	if err := d.prune(); err != nil { // the disk can have filled up since the last backup
 		return "", err
 	}
-	if err := d.fill(partial, write); err != nil {
+	if err := d.writeFile(partial, write); err != nil {
 		return "", err
 	}
 
@@ -67,29 +67,29 @@ func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
 		}
 	}
 
-	if err := durable.Rename(partial, filepath.Join(d.Path, Latest)); err != nil {
+	if err := durable.Rename(partial, filepath.Join(d.Path, LatestLink)); err != nil {
 		return "", err
 	}
 
 	return path, d.prune()
 }
 
-// LatestName returns the name of the backup that Latest links to. It returns "" if Latest is missing, or is a person's own file.
+// LatestName returns the name of the backup that LatestLink links to. It returns "" if LatestLink is missing, or is a person's own file.
 func (d Dir) LatestName() string {
-	latest, err := os.Stat(filepath.Join(d.Path, Latest))
+	latest, err := os.Stat(filepath.Join(d.Path, LatestLink))
 	if err != nil {
 		return ""
 	}
 	entries, _ := os.ReadDir(d.Path) // an unreadable directory has no such backup
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && e.Name() != Latest && os.SameFile(info, latest) {
+		if info, err := e.Info(); err == nil && e.Name() != LatestLink && os.SameFile(info, latest) {
 			return e.Name()
 		}
 	}
 	return ""
 }
 
-func (d Dir) fill(path string, write func(io.Writer) error) error {
+func (d Dir) writeFile(path string, write func(io.Writer) error) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
 		return err
@@ -109,13 +109,13 @@ type diskLimitWriter struct {
 }
 
 func (s diskLimitWriter) Write(p []byte) (int, error) {
-	if free, err := s.dir.Free(s.dir.Path); err == nil && free-int64(len(p)) < minFreeBytes {
+	if free, err := s.dir.FreeBytes(s.dir.Path); err == nil && free-int64(len(p)) < minFreeBytes {
 		return 0, fmt.Errorf("it would leave less than %d MiB free in %s: %w", minFreeBytes>>20, s.dir.Path, syscall.ENOSPC)
 	}
 	return s.file.Write(p)
 }
 
-// prune removes the oldest backups while there are more than Kept, or while they take more of the disk than is free. It keeps the
+// prune removes the oldest backups while there are more than MaxBackups, or while they take more of the disk than is free. It keeps the
 // latest one, whatever the clock has said.
 func (d Dir) prune() error {
 	entries, err := os.ReadDir(d.Path)
@@ -136,8 +136,8 @@ func (d Dir) prune() error {
 	latest := d.LatestName() // without the link, the last name stays
 	count := len(backups)
 	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
-		free, err := d.Free(d.Path)
-		if err != nil || count == 1 || (count <= Kept && total <= free) {
+		free, err := d.FreeBytes(d.Path)
+		if err != nil || count == 1 || (count <= MaxBackups && total <= free) {
 			return err
 		}
 		if err := durable.Remove(filepath.Join(d.Path, old.Name())); err != nil {

@@ -25,8 +25,8 @@ type signature struct {
 }
 
 // Sign returns the content of signature.json for the digest that Writer.Finish provides.
-func Sign(authority *ca.Server, digest string) ([]byte, error) {
-	signer, err := ssh.NewSignerFromSigner(authority.Key)
+func Sign(authority *ca.Authority, digest string) ([]byte, error) {
+	signer, err := ssh.NewSignerFromSigner(authority.IntermediateKey)
 	if err != nil {
 		return nil, err
 	}
@@ -37,8 +37,8 @@ func Sign(authority *ca.Server, digest string) ([]byte, error) {
 	return json.Marshal(signature{authority.Root.Raw, authority.Intermediate.Raw, string(sshsig.Armor(sig))})
 }
 
-// signerOf verifies a signature, and returns the pin of its root. It ignores the certificates' times, so that an old backup opens.
-func signerOf(text []byte, digest string) (pin string, err error) {
+// verifySignature verifies a signature, and returns the pin of its root. It ignores the certificates' times, so that an old backup opens.
+func verifySignature(text []byte, digest string) (pin string, err error) {
 	var s signature
 	if err := json.Unmarshal(text, &s); err != nil {
 		return "", errors.New("it has no signature")

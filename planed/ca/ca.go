@@ -18,9 +18,9 @@
 // that issued it, so the old certificates work until they expire, hours later.
 //
 // While a root is being replaced, both roots are trusted, and the trust bundle contains both.
-// Server.Root is the root that issued Server.Intermediate, and Server.Roots holds the other one. The
+// Authority.Root is the root that issued Authority.Intermediate, and Authority.ExtraRoots holds the other one. The
 // intermediate keeps its key and is cross-signed by the other root; that second certificate is in
-// Server.Cross. A client that trusts either root can therefore verify every certificate that the
+// Authority.CrossCerts. A client that trusts either root can therefore verify every certificate that the
 // intermediate issues.
 //
 // The package must not depend on HTTP, the store or machine logic.
@@ -55,7 +55,7 @@ const (
 	rootLifetime         = 20 * 365 * 24 * time.Hour
 	intermediateLifetime = 5 * 365 * 24 * time.Hour
 	leafLifetime         = 14 * 24 * time.Hour
-	leafRenew            = leafLifetime / 2
+	leafRenewalMargin    = leafLifetime / 2
 )
 
 // NewKey generates a private key.
@@ -110,7 +110,7 @@ func Pin(c *x509.Certificate) string {
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-func serial() *big.Int {
+func newSerial() *big.Int {
 	var b [16]byte
 	rand.Read(b[:])
 	b[0] &= 0x7f // make the number positive
@@ -120,9 +120,9 @@ func serial() *big.Int {
 // NewRoot creates a self-signed root.
 func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
-		SerialNumber: serial(),
+		SerialNumber: newSerial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: cahint.OwnRootPrefix + hex.EncodeToString(serial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: cahint.OwnRootPrefix + hex.EncodeToString(newSerial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -133,8 +133,8 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 // NewIntermediate creates an intermediate CA certificate, signed by the given root.
 func NewIntermediate(root *x509.Certificate, rootKey, key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
-		SerialNumber:          serial(),
-		Subject:               pkix.Name{CommonName: "fleet intermediate " + hex.EncodeToString(serial().Bytes()[:4])},
+		SerialNumber:          newSerial(),
+		Subject:               pkix.Name{CommonName: "fleet intermediate " + hex.EncodeToString(newSerial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(intermediateLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 0, MaxPathLenZero: true,
@@ -143,11 +143,11 @@ func NewIntermediate(root *x509.Certificate, rootKey, key crypto.Signer, now tim
 	}, root, key.Public(), rootKey)
 }
 
-// Cross cross-signs an intermediate: the new certificate has the same key and subject, but is issued by
+// CrossSign cross-signs an intermediate: the new certificate has the same key and subject, but is issued by
 // the given root.
-func Cross(inter, root *x509.Certificate, rootKey crypto.Signer, now time.Time) (*x509.Certificate, error) {
+func CrossSign(inter, root *x509.Certificate, rootKey crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
-		SerialNumber:          serial(),
+		SerialNumber:          newSerial(),
 		RawSubject:            inter.RawSubject,
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(intermediateLifetime),
@@ -169,20 +169,20 @@ func issue(tmpl, parent *x509.Certificate, pub crypto.PublicKey, signer crypto.S
 	return x509.ParseCertificate(der)
 }
 
-// Server uses the intermediate CA to issue machine certificates and to renew the plane's TLS certificate.
-type Server struct {
-	Root         *x509.Certificate
-	Intermediate *x509.Certificate
-	Key          crypto.Signer // the intermediate CA's private key
-	URL          string
-	More         []string // additional URLs that the server certificate must cover
-	Now          func() time.Time
-	// Roots lists additional root CAs that are trusted to verify machine certificates. A root listed in Retired
-	// is never trusted, even if it also appears in Root or Roots.
-	Roots, Retired []*x509.Certificate
-	// Cross holds the certificates with which other roots have cross-signed the intermediate. A client
+// Authority uses the intermediate CA to issue machine certificates and to renew the plane's TLS certificate.
+type Authority struct {
+	Root            *x509.Certificate
+	Intermediate    *x509.Certificate
+	IntermediateKey crypto.Signer // the intermediate CA's private key
+	URL             string
+	ExtraURLs       []string // additional URLs that the server certificate must cover
+	Now             func() time.Time
+	// ExtraRoots lists additional root CAs that are trusted to verify machine certificates. A root listed in RetiredRoots
+	// is never trusted, even if it also appears in Root or ExtraRoots.
+	ExtraRoots, RetiredRoots []*x509.Certificate
+	// CrossCerts holds the certificates with which other roots have cross-signed the intermediate. A client
 	// that trusts one of those roots can verify everything that the intermediate issues.
-	Cross []*x509.Certificate
+	CrossCerts []*x509.Certificate
 	// TrustDomain is the trust domain in the SPIFFE IDs of machines. It stays the
 	// same when the URL changes.
 	TrustDomain string
@@ -191,18 +191,18 @@ type Server struct {
 	leaf *tls.Certificate
 }
 
-// Certificate returns the chain that the server presents. It includes the root,
+// ServerCertificate returns the chain that the server presents. It includes the root,
 // because fleet looks for the pinned root in the chain at the first login.
-func (s *Server) Certificate() (*tls.Certificate, error) {
+func (s *Authority) ServerCertificate() (*tls.Certificate, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	now := s.Now()
-	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenew && now.After(s.leaf.Leaf.NotBefore) {
+	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenewalMargin && now.After(s.leaf.Leaf.NotBefore) {
 		return s.leaf, nil
 	}
 
-	leaf, err := s.issue(now)
+	leaf, err := s.issueServerCert(now)
 	if err != nil {
 		return nil, fmt.Errorf("cannot issue the server certificate: %w", err)
 	}
@@ -211,14 +211,14 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// Answers reports whether a client that sends this hint (cahint.ForKeyID) can verify Certificate.
-func (s *Server) Answers(hint string) bool {
+// MatchesHint reports whether a client that sends this hint (cahint.ForKeyID) can verify ServerCertificate.
+func (s *Authority) MatchesHint(hint string) bool {
 	issuedByIt := func(c *x509.Certificate) bool { return cahint.ForKeyID(c.AuthorityKeyId) == hint }
-	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
+	return hint == cahint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.CrossCerts, issuedByIt)
 }
 
 // template returns a certificate template that expires no later than the intermediate.
-func (s *Server) template(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
+func (s *Authority) template(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
 	if from.Before(s.Intermediate.NotBefore) {
 		from = s.Intermediate.NotBefore
 	}
@@ -227,7 +227,7 @@ func (s *Server) template(name string, from, until time.Time, use x509.ExtKeyUsa
 	}
 
 	return &x509.Certificate{
-		SerialNumber:          serial(),
+		SerialNumber:          newSerial(),
 		Subject:               pkix.Name{CommonName: name},
 		NotBefore:             from,
 		NotAfter:              until,
@@ -237,14 +237,14 @@ func (s *Server) template(name string, from, until time.Time, use x509.ExtKeyUsa
 	}
 }
 
-func (s *Server) issue(now time.Time) (*tls.Certificate, error) {
+func (s *Authority) issueServerCert(now time.Time) (*tls.Certificate, error) {
 	key, err := NewKey()
 	if err != nil {
 		return nil, err
 	}
 
 	tmpl := s.template("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
-	for _, at := range append([]string{s.URL}, s.More...) {
+	for _, at := range append([]string{s.URL}, s.ExtraURLs...) {
 		u, err := url.Parse(at)
 		if err != nil {
 			return nil, err
@@ -257,13 +257,13 @@ func (s *Server) issue(now time.Time) (*tls.Certificate, error) {
 		}
 	}
 
-	cert, err := issue(tmpl, s.Intermediate, key.Public(), s.Key)
+	cert, err := issue(tmpl, s.Intermediate, key.Public(), s.IntermediateKey)
 	if err != nil {
 		return nil, err
 	}
 
 	c := &tls.Certificate{Certificate: [][]byte{cert.Raw, s.Intermediate.Raw}, PrivateKey: key, Leaf: cert}
-	for _, more := range append(append(slices.Clone(s.Cross), s.Root), s.Roots...) {
+	for _, more := range append(append(slices.Clone(s.CrossCerts), s.Root), s.ExtraRoots...) {
 		c.Certificate = append(c.Certificate, more.Raw)
 	}
 

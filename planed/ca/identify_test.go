@@ -14,7 +14,7 @@ import (
 )
 
 func TestIdentifyAcceptsOnlyCurrentMachineCertificate(t *testing.T) { // R27
-	s, id, now := &Server{TrustDomain: "plane.example"}, wire.NewMachineID(), time.Now()
+	s, id, now := &Authority{TrustDomain: "plane.example"}, wire.NewMachineID(), time.Now()
 	for name, change := range map[string]func(*x509.Certificate){
 		"server usage":  func(c *x509.Certificate) { c.ExtKeyUsage = append(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) },
 		"unknown usage": func(c *x509.Certificate) { c.UnknownExtKeyUsage = append(c.UnknownExtKeyUsage, []int{1, 2}) },
@@ -28,11 +28,11 @@ func TestIdentifyAcceptsOnlyCurrentMachineCertificate(t *testing.T) { // R27
 	} {
 		c := &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, NotBefore: now, NotAfter: now}
 		c.URIs = append(c.URIs, MachineURI(s.TrustDomain, id))
-		if got, err := s.Identify(c, now); got != id || err != nil {
+		if got, err := s.MachineID(c, now); got != id || err != nil {
 			t.Fatalf("got %q, error %v; want %q", got, err, id)
 		}
 		change(c)
-		if _, err := s.Identify(c, now); err == nil {
+		if _, err := s.MachineID(c, now); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
@@ -73,10 +73,10 @@ func TestRequestProvesItsKeyAndAsksForNothing(t *testing.T) { // R27
 
 func TestRetiredRootIsNotTrusted(t *testing.T) { // R26, R27
 	former := &x509.Certificate{Raw: []byte("former")}
-	s := &Server{Root: &x509.Certificate{Raw: []byte("current")}, Roots: []*x509.Certificate{former}}
-	for _, s.Retired = range [][]*x509.Certificate{nil, {former}} {
-		if got := slices.Contains(s.Trusted(), former); got != (s.Retired == nil) {
-			t.Errorf("%d retired roots: got trusted %t", len(s.Retired), got)
+	s := &Authority{Root: &x509.Certificate{Raw: []byte("current")}, ExtraRoots: []*x509.Certificate{former}}
+	for _, s.RetiredRoots = range [][]*x509.Certificate{nil, {former}} {
+		if got := slices.Contains(s.TrustedRoots(), former); got != (s.RetiredRoots == nil) {
+			t.Errorf("%d retired roots: got trusted %t", len(s.RetiredRoots), got)
 		}
 	}
 }

@@ -59,85 +59,85 @@ func KeyDigest(c *x509.Certificate) [sha256.Size]byte {
 	return sha256.Sum256(c.RawSubjectPublicKeyInfo)
 }
 
-// Request is a verified request for a certificate. Its signature proves that the
+// CertRequest is a verified request for a certificate. Its signature proves that the
 // sender has the private key.
-type Request struct {
-	Public *ecdsa.PublicKey
-	Digest [sha256.Size]byte // digest of the key, as KeyDigest computes it
+type CertRequest struct {
+	PublicKey *ecdsa.PublicKey
+	KeyDigest [sha256.Size]byte // digest of the key, as KeyDigest computes it
 }
 
 // ParseRequest parses a PKCS #10 request in PEM. It refuses a request that names a
 // subject, because the plane decides which machine the certificate is for.
-func ParseRequest(text string) (Request, error) {
+func ParseRequest(text string) (CertRequest, error) {
 	if len(text) > maxCSR {
-		return Request{}, errors.New("the certificate request is too long")
+		return CertRequest{}, errors.New("the certificate request is too long")
 	}
 
 	block, rest := pem.Decode([]byte(text))
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
-		return Request{}, errors.New("the certificate request is not one PEM block")
+		return CertRequest{}, errors.New("the certificate request is not one PEM block")
 	}
 
 	r, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
-		return Request{}, errors.New("the certificate request is malformed")
+		return CertRequest{}, errors.New("the certificate request is malformed")
 	}
 
 	pub, ok := r.PublicKey.(*ecdsa.PublicKey)
 	if !ok || pub.Curve != elliptic.P256() {
-		return Request{}, errors.New("the certificate request's key is not ECDSA P-256")
+		return CertRequest{}, errors.New("the certificate request's key is not ECDSA P-256")
 	}
 	if len(r.Extensions) > 0 || len(r.Subject.Names) > 0 {
-		return Request{}, errors.New("the certificate request must not contain a subject or extensions")
+		return CertRequest{}, errors.New("the certificate request must not contain a subject or extensions")
 	}
 
 	if err := r.CheckSignature(); err != nil {
-		return Request{}, errors.New("the certificate request is not signed by its key")
+		return CertRequest{}, errors.New("the certificate request is not signed by its key")
 	}
 
-	return Request{pub, sha256.Sum256(r.RawSubjectPublicKeyInfo)}, nil
+	return CertRequest{pub, sha256.Sum256(r.RawSubjectPublicKeyInfo)}, nil
 }
 
-// machineCross is how many cross-signed copies of the intermediate a machine gets. Agents accept a chain of at most four
+// maxMachineCrossCerts is how many cross-signed copies of the intermediate a machine gets. Agents accept a chain of at most four
 // certificates, and only the first copy can belong to a root that the plane will trust.
-const machineCross = 2
+const maxMachineCrossCerts = 2
 
-// Machine issues a certificate for a machine. The certificate expires at the given time, or with the
+// IssueMachineCert issues a certificate for a machine. The certificate expires at the given time, or with the
 // intermediate if that expires earlier. The returned PEM chain holds the machine's certificate, followed by the
 // intermediate and its cross-signed copies.
-func (s *Server) Machine(r Request, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
+func (s *Authority) IssueMachineCert(r CertRequest, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
 	tmpl := s.template(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
 	tmpl.URIs = []*url.URL{MachineURI(s.TrustDomain, machine)}
-	if leaf, err = issue(tmpl, s.Intermediate, r.Public, s.Key); err != nil {
+	if leaf, err = issue(tmpl, s.Intermediate, r.PublicKey, s.IntermediateKey); err != nil {
 		return "", nil, fmt.Errorf("cannot issue a machine certificate: %w", err)
 	}
 	chain = string(EncodeCert(leaf)) + string(EncodeCert(s.Intermediate))
-	for _, c := range s.Cross[:min(len(s.Cross), machineCross)] {
+	for _, c := range s.CrossCerts[:min(len(s.CrossCerts), maxMachineCrossCerts)] {
 		chain += string(EncodeCert(c))
 	}
 	return chain, leaf, nil
 }
 
-// errNoMachine is the error for a certificate that chains to the plane's root but is not a machine
+// errNotMachineCert is the error for a certificate that chains to the plane's root but is not a machine
 // certificate.
-var errNoMachine = errors.New("the certificate does not belong to a machine")
+var errNotMachineCert = errors.New("the certificate does not belong to a machine")
 
-// Identify reads the machine ID from a certificate whose chain was verified for
-// client authentication. It refuses every certificate that Server.Machine would not have issued.
-func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, err error) {
+// MachineID reads the machine ID from a certificate whose chain was verified for
+// client authentication. It refuses every certificate that Authority.IssueMachineCert would not have issued.
+func (s *Authority) MachineID(c *x509.Certificate, now time.Time) (machine string, err error) {
 	// Allow only clientAuth. A certificate that also allows serverAuth would let a machine impersonate the
 	// plane.
 	if !slices.Equal(c.ExtKeyUsage, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) || len(c.UnknownExtKeyUsage) > 0 || c.IsCA {
-		return "", errNoMachine
+		return "", errNotMachineCert
 	}
 	if len(c.URIs) != 1 || len(c.DNSNames)+len(c.IPAddresses)+len(c.EmailAddresses) > 0 {
-		return "", errNoMachine
+		return "", errNotMachineCert
 	}
 
 	u := c.URIs[0]
 	id, ok := strings.CutPrefix(u.Path, machinePath)
 	if !ok || !wire.IsMachineID(id) || u.String() != MachineURI(s.TrustDomain, id).String() {
-		return "", errNoMachine
+		return "", errNotMachineCert
 	}
 
 	// Check the validity period again, because the TLS handshake may have been hours ago.
@@ -148,24 +148,24 @@ func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, e
 	return id, nil
 }
 
-// Trusted returns the trusted roots, starting with the one in use.
-func (s *Server) Trusted() []*x509.Certificate {
+// TrustedRoots returns the trusted roots, starting with the one in use.
+func (s *Authority) TrustedRoots() []*x509.Certificate {
 	var out []*x509.Certificate
-	for _, r := range append([]*x509.Certificate{s.Root}, s.Roots...) {
-		if !slices.ContainsFunc(out, r.Equal) && !slices.ContainsFunc(s.Retired, r.Equal) {
+	for _, r := range append([]*x509.Certificate{s.Root}, s.ExtraRoots...) {
+		if !slices.ContainsFunc(out, r.Equal) && !slices.ContainsFunc(s.RetiredRoots, r.Equal) {
 			out = append(out, r)
 		}
 	}
 	return out
 }
 
-// Pool returns the trusted roots as a pool for crypto/tls.
-func (s *Server) Pool() *x509.CertPool {
+// RootPool returns the trusted roots as a pool for crypto/tls.
+func (s *Authority) RootPool() *x509.CertPool {
 	p := x509.NewCertPool()
-	for _, r := range s.Trusted() {
+	for _, r := range s.TrustedRoots() {
 		p.AddCert(r)
 	}
-	if len(s.Cross) > 0 {
+	if len(s.CrossCerts) > 0 {
 		// Trust the intermediate itself too. A machine presents the chain that it received with its
 		// certificate, and the root of that chain may have been replaced since.
 		p.AddCert(s.Intermediate)
@@ -176,9 +176,9 @@ func (s *Server) Pool() *x509.CertPool {
 // bundleRefresh is how often other SPIFFE trust domains should fetch the plane's trust bundle.
 const bundleRefresh = time.Hour
 
-// Bundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and Bundle,
+// TrustBundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and TrustBundle,
 // section 4). It is a JWK set with one key per root CA. The key's "x5c" field holds the root certificate.
-func (s *Server) Bundle() ([]byte, error) {
+func (s *Authority) TrustBundle() ([]byte, error) {
 	type jwk struct {
 		Use string   `json:"use"`
 		Kty string   `json:"kty"`
@@ -194,7 +194,7 @@ func (s *Server) Bundle() ([]byte, error) {
 		Refresh  int64 `json:"spiffe_refresh_hint"`
 	}{Refresh: int64(bundleRefresh.Seconds())}
 
-	for _, c := range s.Trusted() {
+	for _, c := range s.TrustedRoots() {
 		pub, ok := c.PublicKey.(*ecdsa.PublicKey)
 		if !ok {
 			return nil, errors.New("cannot create the trust bundle: a root CA's key is not ECDSA")

@@ -37,8 +37,8 @@ func TestBundleSequenceGrowsWithEachRootChange(t *testing.T) {
 
 	old, fresh := root(now.Add(-time.Hour)), root(now)
 	var seen []string
-	for _, s := range []*Server{{Root: old}, {Root: old, Roots: []*x509.Certificate{fresh}}, {Root: fresh, Roots: []*x509.Certificate{old}}, {Root: fresh}} {
-		b, err := s.Bundle()
+	for _, s := range []*Authority{{Root: old}, {Root: old, ExtraRoots: []*x509.Certificate{fresh}}, {Root: fresh, ExtraRoots: []*x509.Certificate{old}}, {Root: fresh}} {
+		b, err := s.TrustBundle()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func FuzzParseRequest(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := ParseRequest(text)
-		if err == nil && (r.Public == nil || r.Digest == [32]byte{}) {
+		if err == nil && (r.PublicKey == nil || r.KeyDigest == [32]byte{}) {
 			t.Fatal("a request without a key was accepted")
 		}
 	})

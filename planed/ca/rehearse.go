@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Try tests the CA. It issues a throwaway server certificate and machine certificate, and verifies both against
+// SelfTest tests the CA. It issues a throwaway server certificate and machine certificate, and verifies both against
 // the given roots.
-func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
+func (s *Authority) SelfTest(now time.Time, roots ...*x509.Certificate) error {
 	pool := x509.NewCertPool()
 	for _, r := range roots {
 		pool.AddCert(r)
 	}
 
-	leaf, err := s.issue(now)
+	leaf, err := s.issueServerCert(now)
 	if err != nil {
 		return err
 	}
@@ -39,13 +39,13 @@ func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	}
 
 	id := wire.NewMachineID()
-	_, c, err := s.Machine(Request{Public: &key.PublicKey}, id, now, now.Add(time.Hour))
+	_, c, err := s.IssueMachineCert(CertRequest{PublicKey: &key.PublicKey}, id, now, now.Add(time.Hour))
 	if err != nil {
 		return err
 	}
 
 	own := &tls.Certificate{Certificate: [][]byte{c.Raw, s.Intermediate.Raw}, Leaf: c}
-	for _, more := range s.Cross {
+	for _, more := range s.CrossCerts {
 		own.Certificate = append(own.Certificate, more.Raw)
 	}
 
@@ -55,7 +55,7 @@ func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	if verify(own, pool, "", x509.ExtKeyUsageServerAuth, now) == nil {
 		return errors.New("a machine certificate would be accepted as a server certificate")
 	}
-	if got, err := s.Identify(c, now); err != nil || got != id {
+	if got, err := s.MachineID(c, now); err != nil || got != id {
 		return errors.New("a machine certificate does not contain the machine ID")
 	}
 
@@ -75,10 +75,10 @@ func verify(c *tls.Certificate, roots *x509.CertPool, host string, use x509.ExtK
 	return err
 }
 
-// RehearseRoot creates a root and an intermediate in memory and simulates switching to them. While both
+// RehearseRootRotation creates a root and an intermediate in memory and simulates switching to them. While both
 // roots are trusted, certificates issued under either must be accepted. While only the current root is
 // trusted, certificates issued under the new root must be refused.
-func (s *Server) RehearseRoot(now time.Time) error {
+func (s *Authority) RehearseRootRotation(now time.Time) error {
 	rootKey, err := NewKey()
 	if err != nil {
 		return err
@@ -99,14 +99,14 @@ func (s *Server) RehearseRoot(now time.Time) error {
 		return err
 	}
 
-	next := &Server{Root: root, Intermediate: inter, Key: key, URL: s.URL, Now: s.Now, TrustDomain: s.TrustDomain, Roots: s.Trusted()}
-	for _, side := range []*Server{s, next} {
-		if err := side.Try(now, next.Trusted()...); err != nil {
+	next := &Authority{Root: root, Intermediate: inter, IntermediateKey: key, URL: s.URL, Now: s.Now, TrustDomain: s.TrustDomain, ExtraRoots: s.TrustedRoots()}
+	for _, side := range []*Authority{s, next} {
+		if err := side.SelfTest(now, next.TrustedRoots()...); err != nil {
 			return fmt.Errorf("cannot verify certificates while both roots are trusted: %w", err)
 		}
 	}
 
-	if next.Try(now, s.Trusted()...) == nil {
+	if next.SelfTest(now, s.TrustedRoots()...) == nil {
 		return errors.New("certificates from the new root unexpectedly verify against the current root")
 	}
 

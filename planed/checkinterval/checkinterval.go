@@ -33,8 +33,8 @@ import (
 // DefaultRate is the default target, in check-ins per second.
 const DefaultRate = 1000
 
-// stepFor is the timeout for updating the stored record.
-const stepFor = 5 * time.Second
+// updateTimeout is the timeout for updating the stored record.
+const updateTimeout = 5 * time.Second
 
 // Fleet is what a Pacer needs from the store.
 type Fleet interface {
@@ -42,40 +42,40 @@ type Fleet interface {
 	Epoch() machine.Epoch
 }
 
-// Update atomically replaces the stored record with the callback's result. The record is initially empty.
-// Update may run the callback several times, and may skip the write if nothing changed.
-type Update func(ctx context.Context, change func(old []byte) ([]byte, error)) error
+// UpdateFunc atomically replaces the stored record with the callback's result. The record is initially empty.
+// It may run the callback several times, and may skip the write if nothing changed.
+type UpdateFunc func(ctx context.Context, change func(old []byte) ([]byte, error)) error
 
-// Pacer computes the check-in interval and publishes it in Policy.Live.
+// Pacer computes the check-in interval and publishes it in Policy.LivePace.
 type Pacer struct {
-	Policy machine.Policy
-	Rate   int           // target check-ins per second across all replicas; 0 disables growth
-	Most   time.Duration // upper limit for the growth of the interval
-	Fleet  Fleet
-	Update Update
-	Now    func() time.Time
-	Log    hclog.Logger
+	Policy       machine.Policy
+	TargetRate   int           // target check-ins per second across all replicas; 0 disables growth
+	MaxInterval  time.Duration // upper limit for the growth of the interval
+	Fleet        Fleet
+	UpdateRecord UpdateFunc
+	Now          func() time.Time
+	Log          hclog.Logger
 
-	refused atomic.Bool
-	last    record    // the record as of the last call to Step
-	unsaved bool      // the last step could not update the stored record
-	owed    bool      // the plane has rejected a check-in, but has not saved that fact yet
-	stepped time.Time // when Step last ran
+	refusedSinceStep atomic.Bool
+	lastRecord       record    // the record as of the last call to Step
+	saveFailed       bool      // the last step could not update the stored record
+	refusalUnsaved   bool      // the plane has rejected a check-in, but has not saved that fact yet
+	lastStepAt       time.Time // when Step last ran
 }
 
-// Refused records that the plane rejected a machine's request because of overload. It is safe for concurrent
+// RecordRefusal records that the plane rejected a machine's request because of overload. It is safe for concurrent
 // use.
-func (p *Pacer) Refused() { p.refused.Store(true) }
+func (p *Pacer) RecordRefusal() { p.refusedSinceStep.Store(true) }
 
-// wanted returns the check-in interval for n machines. The interval grows in multiples of Policy.MinInterval, so that
+// intervalFor returns the check-in interval for n machines. The interval grows in multiples of Policy.MinInterval, so that
 // it does not change with every new machine.
-func (p *Pacer) wanted(n int) time.Duration {
-	if p.Rate == 0 || float64(n) <= float64(p.Rate)*p.Policy.Interval.Seconds() {
+func (p *Pacer) intervalFor(n int) time.Duration {
+	if p.TargetRate == 0 || float64(n) <= float64(p.TargetRate)*p.Policy.Interval.Seconds() {
 		return p.Policy.Interval
 	}
 	floor := p.Policy.MinInterval()
-	steps := math.Ceil(float64(n) / float64(p.Rate) / floor.Seconds())
-	return max(p.Policy.Interval, min(p.Most, time.Duration(steps)*floor))
+	steps := math.Ceil(float64(n) / float64(p.TargetRate) / floor.Seconds())
+	return max(p.Policy.Interval, min(p.MaxInterval, time.Duration(steps)*floor))
 }
 
 // Run calls Step repeatedly until ctx ends.
@@ -92,49 +92,49 @@ func (p *Pacer) Run(ctx context.Context) {
 	}
 }
 
-// Step recomputes the check-in interval, saves it and publishes it in Policy.Live. Call it once before the plane
+// Step recomputes the check-in interval, saves it and publishes it in Policy.LivePace. Call it once before the plane
 // starts serving requests.
 func (p *Pacer) Step(ctx context.Context) {
-	limited, cancel := context.WithTimeout(ctx, stepFor)
+	limited, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 
-	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
-	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
+	n, was, now := p.Fleet.CountMachines(), p.Policy.CurrentInterval(), p.Now().UTC().Truncate(time.Microsecond)
+	f := stepInputs{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, lastStepAt: p.lastStepAt, noMachines: n == 0}
 	// While the database is unreachable, the store reports an ongoing outage: its epoch always opens at the current
 	// time. That keeps this replica from marking machines absent. Return early, so that the outage is not saved in
 	// the shared record, because other replicas may have kept serving.
-	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
+	if !f.epoch.OpenedAt.Before(now) && !p.lastStepAt.IsZero() {
 		return
 	}
 
-	if f.refused = p.refused.Swap(false); f.refused { // publish the refusal now, because saving can be slow
-		p.Policy.Live.Store(p.last.after(f).pace(was))
+	if f.refusedSinceStep = p.refusedSinceStep.Swap(false); f.refusedSinceStep { // publish the refusal now, because saving can be slow
+		p.Policy.LivePace.Store(p.lastRecord.next(f).pace(was))
 	}
 
-	f.interval, p.stepped, p.owed = p.wanted(n), now, p.owed || f.refused
-	known, next := p.last, record{}
-	err := p.Update(limited, func(old []byte) ([]byte, error) {
-		if stored, ok := parse(old); ok {
+	f.interval, p.lastStepAt, p.refusalUnsaved = p.intervalFor(n), now, p.refusalUnsaved || f.refusedSinceStep
+	known, next := p.lastRecord, record{}
+	err := p.UpdateRecord(limited, func(old []byte) ([]byte, error) {
+		if stored, ok := parseRecord(old); ok {
 			known = stored
 		}
 		f := f
-		f.refused = p.owed
-		next = known.after(f)
+		f.refusedSinceStep = p.refusalUnsaved
+		next = known.next(f)
 		return json.Marshal(next)
 	})
 	if err != nil {
-		if !p.unsaved && ctx.Err() == nil {
+		if !p.saveFailed && ctx.Err() == nil {
 			p.Log.Warn("cannot lengthen the check interval, because it cannot be saved", "error", err.Error())
 		}
-		if p.unsaved {
-			known = p.last
+		if p.saveFailed {
+			known = p.lastRecord
 		}
-		f.interval = max(p.Policy.Interval, min(f.interval, known.longest()))
-		next = known.after(f)
+		f.interval = max(p.Policy.Interval, min(f.interval, known.longestInterval()))
+		next = known.next(f)
 	}
 
-	p.last, p.unsaved, p.owed = next, err != nil, p.owed && err != nil
-	p.Policy.Live.Store(next.pace(f.interval))
+	p.lastRecord, p.saveFailed, p.refusalUnsaved = next, err != nil, p.refusalUnsaved && err != nil
+	p.Policy.LivePace.Store(next.pace(f.interval))
 	if f.interval != was {
 		p.Log.Info("the check interval has changed", "interval", f.interval.String(), "machines", n)
 	}

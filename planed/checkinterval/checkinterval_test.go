@@ -54,11 +54,11 @@ func newWorld(t *testing.T, machines int, rates ...int) *world {
 }
 
 func (w *world) restart(down time.Duration, rates ...int) {
-	w.epoch = machine.Epoch{Alive: w.now, Opened: w.now.Add(down)}
-	w.now, w.planes = w.epoch.Opened, nil
+	w.epoch = machine.Epoch{LastAliveAt: w.now, OpenedAt: w.now.Add(down)}
+	w.now, w.planes = w.epoch.OpenedAt, nil
 	for _, rate := range rates {
-		p := &Pacer{Policy: machine.Policy{Interval: 30 * time.Second, Live: new(atomic.Pointer[machine.Pace])}, Rate: rate, Most: wire.MaxCheckInInterval,
-			Fleet: w, Update: w.update, Now: func() time.Time { return w.now }, Log: hclog.NewNullLogger()}
+		p := &Pacer{Policy: machine.Policy{Interval: 30 * time.Second, LivePace: new(atomic.Pointer[machine.Pace])}, TargetRate: rate, MaxInterval: wire.MaxCheckInInterval,
+			Fleet: w, UpdateRecord: w.update, Now: func() time.Time { return w.now }, Log: hclog.NewNullLogger()}
 		p.Step(w.Context())
 		w.planes = append(w.planes, p)
 	}
@@ -78,7 +78,7 @@ func (w *world) want(last time.Time, want string) {
 	w.Helper()
 	for i, p := range w.planes {
 		got, _ := p.Policy.Presence(last, w.now, w.epoch)
-		listed := !last.Before(p.Policy.PresentSince(w.now, w.epoch))
+		listed := !last.Before(p.Policy.PresenceCutoff(w.now, w.epoch))
 		if got != want || listed != (want == wire.Present) {
 			w.Fatalf("plane %d: after %s the machine is %s (listed as present: %v), want %s; %s", i, w.now.Sub(last), got, listed, want, w.stored)
 		}
@@ -91,8 +91,8 @@ func TestIntervalGrowsWithTheFleet(t *testing.T) { // R9
 	} {
 		w := newWorld(t, c.machines, c.rate)
 		p, want := w.planes[0].Policy, time.Duration(c.seconds)*time.Second
-		if p.Current() != want || p.Silence() != max(2*time.Minute, 2*want+20*time.Second) || p.Flat() != 2*want+10*time.Second {
-			t.Errorf("%+v: interval %s, limit %s, flat %s", c, p.Current(), p.Silence(), p.Flat())
+		if p.CurrentInterval() != want || p.AbsenceTimeout() != max(2*time.Minute, 2*want+20*time.Second) || p.RotationQuietPeriod() != 2*want+10*time.Second {
+			t.Errorf("%+v: interval %s, limit %s, flat %s", c, p.CurrentInterval(), p.AbsenceTimeout(), p.RotationQuietPeriod())
 		}
 		w.writes = 0
 		if w.pass(5 * time.Minute); w.writes > 0 {
@@ -114,8 +114,8 @@ func TestSleepingMachinesStayPresentWhenTheIntervalShrinks(t *testing.T) { // R9
 			shrink(w)
 			w.pass(20 * time.Minute)
 			w.want(last, wire.Present)
-			if p := w.planes[0].Policy; p.Current() != 30*time.Second || p.Flat() < 20*time.Minute {
-				t.Fatalf("intervals: got %v, %v; want 30s now and an allowance of at least 20m", p.Current(), p.Flat())
+			if p := w.planes[0].Policy; p.CurrentInterval() != 30*time.Second || p.RotationQuietPeriod() < 20*time.Minute {
+				t.Fatalf("intervals: got %v, %v; want 30s now and an allowance of at least 20m", p.CurrentInterval(), p.RotationQuietPeriod())
 			}
 			w.pass(time.Minute)
 			w.want(last, wire.Absent)
@@ -154,7 +154,7 @@ func TestRefusedMachinesStayPresent(t *testing.T) { // R19
 	w := newWorld(t, 10, 1000, 1000)
 	overload := func(minutes int) {
 		for range minutes {
-			w.planes[0].Refused()
+			w.planes[0].RecordRefusal()
 			w.pass(time.Minute)
 		}
 	}
@@ -185,8 +185,8 @@ func TestIntervalGrowsOnlyAfterItIsRecorded(t *testing.T) {
 	w := newWorld(t, 10, 1000)
 	w.machines, w.full = 600_000, true
 	for _, want := range []time.Duration{30 * time.Second, 10 * time.Minute} {
-		if w.pass(time.Minute); w.planes[0].Policy.Current() != want {
-			t.Fatalf("full: %v, interval %s", w.full, w.planes[0].Policy.Current())
+		if w.pass(time.Minute); w.planes[0].Policy.CurrentInterval() != want {
+			t.Fatalf("full: %v, interval %s", w.full, w.planes[0].Policy.CurrentInterval())
 		}
 		w.full = false
 	}
@@ -196,7 +196,7 @@ func TestCutOffReplicaRevivesNoMachine(t *testing.T) {
 	w := newWorld(t, 10, 1000, 1000)
 	last, cut := w.now, w.planes[1]
 	cut.Fleet = cutOff{w, w.now}
-	cut.Refused()
+	cut.RecordRefusal()
 	w.pass(10 * time.Minute)
 	cut.Fleet = w
 	w.pass(10 * time.Second)
@@ -209,18 +209,18 @@ type cutOff struct {
 	since time.Time
 }
 
-func (c cutOff) Epoch() machine.Epoch { return machine.Epoch{Opened: c.now, Alive: c.since} }
+func (c cutOff) Epoch() machine.Epoch { return machine.Epoch{OpenedAt: c.now, LastAliveAt: c.since} }
 
 func TestPersistentProblemHidesNoDeadMachine(t *testing.T) { // R19
 	w := newWorld(t, 60_000, 1000)
 	last := w.now
 	w.machines = 10
 	for range 30 {
-		w.planes[0].Refused()
+		w.planes[0].RecordRefusal()
 		w.pass(time.Minute)
 		w.restart(3*time.Second, 1000)
 	}
-	if w.want(last, wire.Absent); w.planes[0].Policy.Longest() != 30*time.Second {
+	if w.want(last, wire.Absent); w.planes[0].Policy.LongestInterval() != 30*time.Second {
 		t.Fatalf("the old interval is still recorded: %s", w.stored)
 	}
 }

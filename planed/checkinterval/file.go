@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// File returns an Update that stores the Pacer's state in a file. No other process may write that file.
-func File(path string) Update {
+// FileUpdater returns an UpdateFunc that stores the Pacer's state in a file. No other process may write that file.
+func FileUpdater(path string) UpdateFunc {
 	return func(_ context.Context, change func([]byte) ([]byte, error)) error {
 		old, err := textfile.ReadFile(path, maxRecord)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -20,7 +20,7 @@ const (
 
 // record is the persistent state of a Pacer. It does not change while the fleet is steady.
 type record struct {
-	Sent         []sent         `json:"sent"`
+	Sent         []sentInterval `json:"sent"`
 	Opened       time.Time      `json:"opened"` // start of the latest machine.Epoch
 	AbsentBefore machine.Cutoff `json:"lapsed,omitzero"`
 	Grace        machine.Cutoff `json:"spared,omitzero"`
@@ -28,32 +28,32 @@ type record struct {
 	Down time.Duration `json:"down_ns,omitzero"`
 }
 
-// sent is a check-in interval that the plane has sent and that machines may still be using.
-type sent struct {
+// sentInterval is a check-in interval that the plane has sent and that machines may still be using.
+type sentInterval struct {
 	Interval time.Duration `json:"interval_ns"`
 	// Ended is when a replica stopped sending this interval. Any other replica that still sends the interval
 	// clears this field.
 	Ended time.Time `json:"ended,omitzero"`
 }
 
-// facts holds the inputs from which Pacer.Step computes the next record.
-type facts struct {
-	policy   machine.Policy
-	interval time.Duration // the interval that this plane is about to send
-	epoch    machine.Epoch
-	now      time.Time
-	stepped  time.Time // when this process last ran Step, or zero
-	refused  bool      // the plane has rejected a machine because of overload since the last Step
-	empty    bool      // the fleet has no machines
+// stepInputs holds the inputs from which Pacer.Step computes the next record.
+type stepInputs struct {
+	policy           machine.Policy
+	interval         time.Duration // the interval that this plane is about to send
+	epoch            machine.Epoch
+	now              time.Time
+	lastStepAt       time.Time // when this process last ran Step, or zero
+	refusedSinceStep bool      // the plane has rejected a machine because of overload since the last Step
+	noMachines       bool      // the fleet has no machines
 }
 
-// parse reads a stored record. ok is false if the record is missing or damaged.
-func parse(b []byte) (r record, ok bool) {
+// parseRecord reads a stored record. ok is false if the record is missing or damaged.
+func parseRecord(b []byte) (r record, ok bool) {
 	ok = len(b) <= maxRecord && json.Unmarshal(b, &r) == nil
-	return r, ok && r.longest() > 0
+	return r, ok && r.longestInterval() > 0
 }
 
-func (r record) longest() (d time.Duration) {
+func (r record) longestInterval() (d time.Duration) {
 	for _, s := range r.Sent {
 		d = max(d, s.Interval)
 	}
@@ -61,14 +61,14 @@ func (r record) longest() (d time.Duration) {
 }
 
 func (r record) pace(interval time.Duration) *machine.Pace {
-	return &machine.Pace{Interval: interval, Longest: r.longest(), AbsentBefore: r.AbsentBefore, Grace: r.Grace}
+	return &machine.Pace{Interval: interval, LongestInterval: r.longestInterval(), AbsentBefore: r.AbsentBefore, Grace: r.Grace}
 }
 
-// present returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
-func (r record) present(f facts) machine.Cutoff {
-	f.policy.Live = new(atomic.Pointer[machine.Pace])
-	f.policy.Live.Store(r.pace(f.interval))
-	return machine.Cutoff{Check: f.policy.PresentSince(f.now, f.epoch).UTC(), At: f.now}
+// presenceCutoff returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
+func (r record) presenceCutoff(f stepInputs) machine.Cutoff {
+	f.policy.LivePace = new(atomic.Pointer[machine.Pace])
+	f.policy.LivePace.Store(r.pace(f.interval))
+	return machine.Cutoff{Check: f.policy.PresenceCutoff(f.now, f.epoch).UTC(), At: f.now}
 }
 
 // extendGrace merges c into r.Grace, the grace period during which machines are not marked absent.
@@ -79,43 +79,43 @@ func (r *record) extendGrace(c machine.Cutoff) {
 	r.Grace.At = later(r.Grace.At, c.At)
 }
 
-// after returns the next record, computed from r and the inputs f.
-func (r record) after(f facts) record {
+// next returns the next record, computed from r and the inputs f.
+func (r record) next(f stepInputs) record {
 	r.Sent = slices.Clone(r.Sent)
 	if len(r.Sent) == 0 {
-		r.Sent = []sent{{Interval: f.policy.Interval}}
+		r.Sent = []sentInterval{{Interval: f.policy.Interval}}
 	}
-	silence := f.policy.SilenceAt(r.longest())
-	r.forgetFuture(f.now.Add(f.policy.MinInterval() + time.Minute))
+	silence := f.policy.AbsenceTimeoutFor(r.longestInterval())
+	r.clearFutureTimes(f.now.Add(f.policy.MinInterval() + time.Minute))
 
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
 	// if the plane stops again before their next check-in.
-	if f.epoch.Opened.After(r.Opened) {
-		if up := later(f.epoch.Alive, later(f.stepped, r.Grace.At)); !up.IsZero() {
-			r.Down += max(0, f.epoch.Opened.Sub(up))
+	if f.epoch.OpenedAt.After(r.Opened) {
+		if up := later(f.epoch.LastAliveAt, later(f.lastStepAt, r.Grace.At)); !up.IsZero() {
+			r.Down += max(0, f.epoch.OpenedAt.Sub(up))
 		}
-		r.Opened, f.refused = f.epoch.Opened.UTC(), true
-		if f.epoch.Alive.Before(r.AbsentBefore.At.Add(-time.Minute)) { // the store was restored from an older backup
+		r.Opened, f.refusedSinceStep = f.epoch.OpenedAt.UTC(), true
+		if f.epoch.LastAliveAt.Before(r.AbsentBefore.At.Add(-time.Minute)) { // the store was restored from an older backup
 			r.AbsentBefore = machine.Cutoff{}
 		}
 	}
-	if f.refused && !f.empty {
-		r.extendGrace(r.present(f))
+	if f.refusedSinceStep && !f.noMachines {
+		r.extendGrace(r.presenceCutoff(f))
 		r.Grace.Check = later(r.Grace.Check, f.now.Add(-r.Down-maxGraceFactor*silence))
 	} else if f.now.Sub(r.Grace.At) > silence {
 		r.Grace, r.Down = machine.Cutoff{}, 0
 	}
-	if f.policy.SilenceAt(f.interval) > silence {
-		r.AbsentBefore = r.present(f)
+	if f.policy.AbsenceTimeoutFor(f.interval) > silence {
+		r.AbsentBefore = r.presenceCutoff(f)
 	}
 
-	kept := []sent{{Interval: f.interval}}
+	kept := []sentInterval{{Interval: f.interval}}
 	for _, s := range r.Sent {
 		if s.Interval == f.interval {
 			continue
 		}
 		if s.Ended.IsZero() {
-			s = sent{min(s.Interval, wire.MaxCheckInInterval), f.now} // machines cap the interval at wire.MaxCheckInInterval
+			s = sentInterval{min(s.Interval, wire.MaxCheckInInterval), f.now} // machines cap the interval at wire.MaxCheckInInterval
 		}
 
 		since := s.Ended
@@ -123,8 +123,8 @@ func (r record) after(f facts) record {
 			since = later(since, r.Grace.At)
 		}
 
-		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })
-		if !known && f.now.Sub(since) <= f.policy.SilenceAt(s.Interval) {
+		known := slices.ContainsFunc(kept, func(k sentInterval) bool { return k.Interval == s.Interval })
+		if !known && f.now.Sub(since) <= f.policy.AbsenceTimeoutFor(s.Interval) {
 			kept = append(kept, s)
 		}
 	}
@@ -132,8 +132,8 @@ func (r record) after(f facts) record {
 	return r
 }
 
-// forgetFuture clears each time in r that is later than limit. Such a time means that the clock was set back.
-func (r *record) forgetFuture(limit time.Time) {
+// clearFutureTimes clears each time in r that is later than limit. Such a time means that the clock was set back.
+func (r *record) clearFutureTimes(limit time.Time) {
 	for _, c := range []*machine.Cutoff{&r.AbsentBefore, &r.Grace} {
 		if c.At.After(limit) {
 			*c = machine.Cutoff{}

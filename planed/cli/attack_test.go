@@ -67,7 +67,7 @@ func TestHTTP2IsDisabled(t *testing.T) { // R19
 		}
 	}
 
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 }
 
 // frame is an HTTP/2 frame (RFC 9113, 4.1).
@@ -123,12 +123,12 @@ func TestSlowSendersDoNotBlockOthers(t *testing.T) { // R19
 
 		held[i] = c
 		if i%50 == 0 {
-			b.mustCheckIn(running)
+			b.mustCheckIn(dialIfRunning)
 		}
 	}
 
 	for range 20 {
-		b.mustCheckIn(running)
+		b.mustCheckIn(dialIfRunning)
 	}
 
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present {

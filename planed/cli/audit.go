@@ -20,8 +20,8 @@ import (
 )
 
 type pruneOptions struct {
-	before   string
-	exported string
+	before       string
+	exportedFile string
 }
 
 func auditCommand() *command.Command {
@@ -36,11 +36,11 @@ func auditCommand() *command.Command {
 					"the newest entries that form a valid chain are exported.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {
-					err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-						return showExport(c, func(w io.Writer) error { return m.ExportAudit(ctx, w) })
+					err := withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+						return exportAndVerify(c, func(w io.Writer) error { return m.ExportAudit(ctx, w) })
 					})
 					if damage, ok := errors.AsType[*store.DamagedError](err); ok {
-						return exportDamaged(c, damage)
+						return exportDamagedAudit(c, damage)
 					}
 					return err
 				},
@@ -58,17 +58,17 @@ the freed space is reused.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
 					command.String(&prune.before, "before", "",
 						"remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
-					command.String(&prune.exported, "exported", "", "`FILE` to which the entries were exported")),
+					command.String(&prune.exportedFile, "exported", "", "`FILE` to which the entries were exported")),
 				Run: func(ctx context.Context, c *command.Call) error { return pruneAudit(ctx, c, prune) },
 			},
 		},
 	}
 }
 
-// showExport calls export() to write the log to a new file, verifies this file and prints the result.
-func showExport(c *command.Call, export func(io.Writer) error) error {
+// exportAndVerify calls export() to write the log to a new file, verifies this file and prints the result.
+func exportAndVerify(c *command.Call, export func(io.Writer) error) error {
 	file := c.Arg(0)
-	x := admin.Exported{Schema: admin.SchemaExported, File: file}
+	x := admin.AuditExported{Schema: admin.SchemaExported, File: file}
 	err := createFile(file, "export the audit log", func(f *os.File) error {
 		if err := export(f); err != nil {
 			return err
@@ -76,7 +76,7 @@ func showExport(c *command.Call, export func(io.Writer) error) error {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
-		c, err := audit.ReadCopy(f, func(wire.AuditEntry) bool { return true })
+		c, err := audit.VerifyCopy(f, func(wire.AuditEntry) bool { return true })
 		x.First, x.Head = c.First, c.Last
 		return err
 	})
@@ -88,7 +88,7 @@ func showExport(c *command.Call, export func(io.Writer) error) error {
 }
 
 func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
-	file := opts.exported
+	file := opts.exportedFile
 	if file == "" || opts.before == "" {
 		return fault.Usagef("--before and --exported are required").WithHint("export the log first: planed audit export --data DIR FILE")
 	}
@@ -98,14 +98,14 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 		return err
 	}
 
-	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		f, err := os.Open(file)
 		if err != nil {
 			return fmt.Errorf("cannot read the exported audit log: %w", err)
 		}
 		defer f.Close()
 
-		copied, err := audit.ReadCopy(f, want)
+		copied, err := audit.VerifyCopy(f, want)
 		if err != nil {
 			return fault.New(fault.Refused, "audit_broken", "%s is not a valid copy of the audit log: %s", file, err)
 		}

@@ -108,7 +108,7 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 	must("", "check")
 	p.start()
 	p.newBox().admit(owner, "later")
-	if now := p.status(); now.AuditSink != "" || now.AuditEntries != int64(now.AuditHead.Seq)-5 {
+	if now := p.status(); now.AuditSinkError != "" || now.AuditEntries != int64(now.AuditHead.Seq)-5 {
 		t.Errorf("status: got %+v, want no audit sink and 5 entries removed", now)
 	}
 }

@@ -26,8 +26,8 @@ import (
 // unreadablePlane cannot say which machines are behind on its roots.
 type unreadablePlane struct{ admin.Maintenance }
 
-func (unreadablePlane) BehindOnRoots(context.Context) (admin.Machines, error) {
-	return admin.Machines{}, errors.New("cannot read the store")
+func (unreadablePlane) MachinesBehindOnRoots(context.Context) (admin.MachineSample, error) {
+	return admin.MachineSample{}, errors.New("cannot read the store")
 }
 
 func TestRenewalRefusesIfMachinesAreUnknown(t *testing.T) { // R26
@@ -51,16 +51,16 @@ func (d caDir) must(err error) {
 
 func (d caDir) file(name string) string { return filepath.Join(d.path, name) }
 
-func (d caDir) authority() (*ca.Server, error) {
+func (d caDir) authority() (*ca.Authority, error) {
 	p, err := datadir.Load(d.path)
 	d.must(err)
-	return datadir.Authority(d.path, p)
+	return datadir.LoadAuthority(d.path, p)
 }
 
 func (d caDir) expire() {
 	a, err := d.authority()
 	d.must(err)
-	key, err := datadir.RootKey(d.t.Context(), d.path, "")
+	key, err := datadir.OpenRootKey(d.t.Context(), d.path, "")
 	d.must(err)
 
 	a.Intermediate.NotAfter = time.Now().Add(-time.Hour)
@@ -80,7 +80,7 @@ func (d caDir) mismatchKey() {
 }
 
 func (d caDir) newRoot() {
-	_, err := datadir.NewRoot(d.path, d.file(datadir.FileNextRootKey), time.Now())
+	_, err := datadir.CreateNextRoot(d.path, d.file(datadir.FileNextRootKey), time.Now())
 	d.must(err)
 }
 
@@ -96,12 +96,12 @@ func (d caDir) leaveKioskBehind() {
 	d.must(err)
 	defer st.Close()
 
-	_, err = st.Admit(d.t.Context(), machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Name: "kiosk",
+	_, err = st.Admit(d.t.Context(), machine.Admission{By: machine.Requester{Actor: "person:dana", Person: "dana"}, Name: "kiosk",
 		Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
 	d.must(err)
-	_, err = st.Steer(d.t.Context(), wire.MaterialTrust, secret.Digest{}, func(s *rotation.State) ([]audit.Event, error) {
+	_, err = st.UpdateRotation(d.t.Context(), wire.MaterialTrust, secret.Digest{}, func(s *rotation.State) ([]audit.Event, error) {
 		s.Version = 2
-		s.Signed = rotation.Signed{Statement: "statement", Signature: "signature"}
+		s.Signed = rotation.SignedStatement{Statement: "statement", Signature: "signature"}
 		return nil, nil
 	})
 	d.must(err)
@@ -140,7 +140,7 @@ func TestOnlyMachinesOnOtherRootsBlockRenewal(t *testing.T) { // R26
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := caDir{t, filepath.Join(t.TempDir(), "plane")}
-			_, err := datadir.Init(t.Context(), datadir.Options{Dir: d.path, URL: "https://plane.example", Owner: "dana", Now: time.Now()})
+			_, err := datadir.Init(t.Context(), datadir.InitOptions{Dir: d.path, URL: "https://plane.example", Owner: "dana", Now: time.Now()})
 			d.must(err)
 			for _, step := range c.steps {
 				step(d)
@@ -164,11 +164,11 @@ func TestOnlyMachinesOnOtherRootsBlockRenewal(t *testing.T) { // R26
 
 			a, err := d.authority()
 			d.must(err)
-			for _, root := range a.Trusted() {
-				d.must(a.Try(time.Now(), root))
+			for _, root := range a.TrustedRoots() {
+				d.must(a.SelfTest(time.Now(), root))
 			}
-			if len(a.Trusted()) != c.roots {
-				t.Errorf("got %d roots, want %d", len(a.Trusted()), c.roots)
+			if len(a.TrustedRoots()) != c.roots {
+				t.Errorf("got %d roots, want %d", len(a.TrustedRoots()), c.roots)
 			}
 		})
 	}

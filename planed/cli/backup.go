@@ -51,7 +51,7 @@ func runBackup(ctx context.Context, c *command.Call, file string) error {
 		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or specify a file")
 	}
 
-	return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
 		if file == "-" {
 			return streamBackup(ctx, c.Stdout.Raw(), dir, m)
 		}

@@ -49,7 +49,7 @@ func TestBackupOnStandardOutputIsRestoredOnNewHost(t *testing.T) {
 	}
 	wantExit(t, 0, "", "restore", "--data", p.dir, "--accept-lost-deletions", backup)
 	p.start()
-	box.mustCheckIn(running)
+	box.mustCheckIn(dialIfRunning)
 }
 
 func TestRestoreKnowsRootOfBackup(t *testing.T) {

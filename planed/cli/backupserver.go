@@ -60,7 +60,7 @@ func savePartCommand() *command.Command {
 		Name: "save-part", Summary: "print the plane's part of a server's backup", Hidden: true,
 		Flags: command.Flags{dataFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
-			return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
+			return withMaintenance(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
 				return restore.SavePlane(ctx, c.Stdout.Raw(), dir, m, time.Now())
 			})
 		},
@@ -76,12 +76,12 @@ func signBackupCommand() *command.Command {
 }
 
 func runSignBackup(_ context.Context, c *command.Call) error {
-	dir, plane, err := openDir(c)
+	dir, plane, err := openDataDir(c)
 	if err != nil {
 		return err
 	}
 
-	authority, err := datadir.Authority(dir, plane)
+	authority, err := datadir.LoadAuthority(dir, plane)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func runRestorePart(ctx context.Context, c *command.Call, o restore.PlaneOptions
 		o.Audit = os.NewFile(3, "the audit log")
 	}
 
-	report, err := restore.Plane(ctx, c.Input(), o)
+	report, err := restore.LoadPlane(ctx, c.Input(), o)
 	if err != nil {
 		return err
 	}

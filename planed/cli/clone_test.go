@@ -38,12 +38,12 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	}
 
 	for range 4 {
-		first.mustCheckIn(running)
+		first.mustCheckIn(dialIfRunning)
 	}
 
 	first.instance, first.seq, first.mark = "i2", 0, "" // agentd restarts
 	for range 3 {
-		first.mustCheckIn(running)
+		first.mustCheckIn(dialIfRunning)
 	}
 
 	if suspected() {
@@ -54,8 +54,8 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	copied.instance, copied.seq, copied.mark = "i3", 0, ""
 	n := 0
 	for ; n < 3 && !suspected(); n++ {
-		copied.mustCheckIn(running)
-		first.mustCheckIn(running)
+		copied.mustCheckIn(dialIfRunning)
+		first.mustCheckIn(dialIfRunning)
 	}
 
 	if !suspected() {
@@ -89,12 +89,12 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 		t.Error("a clone is still suspected after the rotation")
 	}
 
-	if status, _, e := copied.checkIn(running); status != http.StatusConflict || e.Error.Code != wire.CodeBehind {
+	if status, _, e := copied.checkIn(dialIfRunning); status != http.StatusConflict || e.Error.Code != wire.CodeBehind {
 		t.Error("the clone is not refused:", status, e)
 	}
 
 	for range 4 {
-		first.mustCheckIn(running)
+		first.mustCheckIn(dialIfRunning)
 	}
 
 	if suspected() {
@@ -110,11 +110,11 @@ func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 
 	snapshot := *b
 	for range 50 {
-		b.mustCheckIn(running)
+		b.mustCheckIn(dialIfRunning)
 	}
 
 	last := func() wire.Machine {
@@ -131,8 +131,8 @@ func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 	for !time.Now().Truncate(time.Millisecond).After(before.LastCheck.Time) { // wait for the next millisecond, because the API truncates times
 	}
 
-	b.mustCheckIn(running)
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
+	b.mustCheckIn(dialIfRunning)
 	if m := last(); !m.LastCheck.After(before.LastCheck.Time) || m.CloneSuspected {
 		t.Fatalf("%v, then %v; suspected: %v", before.LastCheck, m.LastCheck, m.CloneSuspected)
 	}

@@ -13,16 +13,16 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// checkDamaged implements `planed check` for a damaged store. It reports which audit entries can be salvaged.
-func checkDamaged(c *command.Call, damage *store.DamagedError) error {
+// checkDamagedStore implements `planed check` for a damaged store. It reports which audit entries can be salvaged.
+func checkDamagedStore(c *command.Call, damage *store.DamagedError) error {
 	dir := filepath.Dir(damage.Path)
-	r, err := datadir.Salvage(dir, io.Discard)
+	r, err := datadir.SalvageAudit(dir, io.Discard)
 	if err != nil {
 		return errors.Join(damage, err)
 	}
 
 	if c.WantsJSON() {
-		if err := c.PrintJSON(admin.Report{Schema: admin.SchemaReport, Problems: []string{damage.Error()}}); err != nil {
+		if err := c.PrintJSON(admin.CheckReport{Schema: admin.SchemaCheckReport, Problems: []string{damage.Error()}}); err != nil {
 			return err
 		}
 	}
@@ -39,16 +39,16 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 
 func describeSalvageable(r store.Salvageable) string {
 	words := fmt.Sprintf("the audit entries %d to %d can be recovered", r.FirstEntry, r.LastEntry)
-	if r.LostEnd {
+	if r.MayBeTruncated {
 		return words + ", but later ones may be lost, including any deletions and locks that they recorded"
 	}
 	return words + ", up to the end of the log"
 }
 
-// exportDamaged implements `planed audit export` for a damaged store.
-func exportDamaged(c *command.Call, damage *store.DamagedError) error {
-	return showExport(c, func(w io.Writer) error {
-		r, err := datadir.Salvage(filepath.Dir(damage.Path), w)
+// exportDamagedAudit implements `planed audit export` for a damaged store.
+func exportDamagedAudit(c *command.Call, damage *store.DamagedError) error {
+	return exportAndVerify(c, func(w io.Writer) error {
+		r, err := datadir.SalvageAudit(filepath.Dir(damage.Path), w)
 		if err != nil {
 			return err
 		}

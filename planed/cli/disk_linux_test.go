@@ -38,7 +38,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if err := os.WriteFile(filepath.Join(mount, "ballast"), make([]byte, 4<<20), 0o600); err == nil {
 		t.Fatal("the disk is not full")
 	}
@@ -66,7 +66,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	}
 
 	for range 5 {
-		b.mustCheckIn(running) // the plane answers this check-in from memory
+		b.mustCheckIn(dialIfRunning) // the plane answers this check-in from memory
 	}
 
 	m, err := owner.Machine(t.Context(), b.id)
@@ -93,7 +93,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 		t.Fatalf("Machines: got %v, %v, error %v; want the same number of machines as before", len(before.Machines), len(after.Machines), err)
 	}
 
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if a := p.newBox().admit(owner, ""); a.Status != wire.AdmitNew {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew`, a)
 	}

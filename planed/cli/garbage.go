@@ -15,8 +15,8 @@ func gcPercent(live uint64) int {
 	return int(min(80, max(25, 100*garbage/max(1, live))))
 }
 
-// limitGarbage periodically tunes GOGC to the heap size until ctx is done.
-func limitGarbage(ctx context.Context) {
+// tuneGC periodically tunes GOGC to the heap size until ctx is done.
+func tuneGC(ctx context.Context) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for set := 0; ; {
 		metrics.Read(live)

@@ -55,35 +55,35 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 
 	owner := opts.owner
 	if owner == "" {
-		owner = loginName()
+		owner = defaultOwnerName()
 	}
 
 	if err := wire.CheckName(owner); err != nil {
 		return fault.Usagef("--owner: %s", err)
 	}
 
-	made, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: url, Owner: owner, RootKey: opts.rootKeyOut, Now: time.Now()})
+	made, err := datadir.Init(ctx, datadir.InitOptions{Dir: dir, URL: url, Owner: owner, RootKeyPath: opts.rootKeyOut, Now: time.Now()})
 	if err != nil {
 		return err
 	}
 	if c.WantsJSON() {
-		return c.PrintJSON(wire.Plane{Schema: wire.SchemaPlane, URL: url, CAPin: made.Plane.CAPin, InviteFile: made.Invitation})
+		return c.PrintJSON(wire.Plane{Schema: wire.SchemaPlane, URL: url, CAPin: made.Plane.CAPin, InviteFile: made.InvitationPath})
 	}
 
-	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.Invitation, made.RootKey)
-	c.Notef("\nMove the root key off this host: %s", made.RootKey)
+	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.InvitationPath, made.RootKeyPath)
+	c.Notef("\nMove the root key off this host: %s", made.RootKeyPath)
 	c.Notef("Start the plane: planed serve --data %s", command.Quote(dir))
 	if dir == setup.PlaneDir {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
 
-	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))
+	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.InvitationPath))
 	c.Notef("%s", otherPinNote)
 	return nil
 }
 
-// loginName returns the current user's name, or "owner" if that is not a valid name for a person.
-func loginName() string {
+// defaultOwnerName returns the current user's name, or "owner" if that is not a valid name for a person.
+func defaultOwnerName() string {
 	if u, err := user.Current(); err == nil && wire.CheckName(u.Username) == nil {
 		return u.Username
 	}

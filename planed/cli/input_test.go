@@ -123,7 +123,7 @@ func TestUnknownFieldsAreIgnoredOnlyInCheckIns(t *testing.T) {
 
 	b := p.newBox()
 	b.admit(owner, "web")
-	later := strings.Replace(running, `{"name"`, `{"later":{"a":[1,{"b":null}]},"name"`, 1)
+	later := strings.Replace(dialIfRunning, `{"name"`, `{"later":{"a":[1,{"b":null}]},"name"`, 1)
 	later = strings.Replace(later, `"blockers":[]`, `"later":true,"blockers":[{"code":"x_y","severity":"block","detail":"d","remedy":"r","later":1}]`, 1)
 	b.mustCheckIn(later)
 
@@ -186,7 +186,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
@@ -194,9 +194,9 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		head, body string
 		status     string // empty: the plane closes the connection without an answer
 	}{
-		"cut off":              {"Content-Length: 500\r\n", running[:40], ""},
-		"cut off chunk":        {"Transfer-Encoding: chunked\r\n", "ff\r\n" + running[:40], ""},
-		"cut off document":     {"Content-Length: 40\r\n", running[:40], "400"},
+		"cut off":              {"Content-Length: 500\r\n", dialIfRunning[:40], ""},
+		"cut off chunk":        {"Transfer-Encoding: chunked\r\n", "ff\r\n" + dialIfRunning[:40], ""},
+		"cut off document":     {"Content-Length: 40\r\n", dialIfRunning[:40], "400"},
 		"said to be oversized": {"Content-Length: 99999999999\r\n", "", "413"},
 		"oversized":            {fmt.Sprintf("Content-Length: %d\r\n", wire.MaxCheckBody+1), strings.Repeat(" ", wire.MaxCheckBody+1), "413"},
 		"oversized chunks": {"Transfer-Encoding: chunked\r\n",
@@ -223,7 +223,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		if v.status == "" && err == nil && !strings.Contains(line, " 400 ") || v.status != "" && !strings.Contains(line, " "+v.status+" ") {
 			t.Errorf("%s: response: got line %q, error %v; want the status of this case", name, line, err)
 		}
-		b.mustCheckIn(running)
+		b.mustCheckIn(dialIfRunning)
 	}
 
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {

@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/planed/setup"
 )
 
-// stopSafely runs a change that could leave the plane offline if the process died halfway. The first SIGINT, SIGTERM or SIGHUP
+// runWithGracefulStop runs a change that could leave the plane offline if the process died halfway. The first SIGINT, SIGTERM or SIGHUP
 // cancels its context. Neither further signals nor a closed terminal or pipe can cut its cleanup short. If the change then
 // fails, the error reports the interrupt, with the given hint.
-func stopSafely(ctx context.Context, c *command.Call, hint string, change func(context.Context) error) error {
+func runWithGracefulStop(ctx context.Context, c *command.Call, hint string, change func(context.Context) error) error {
 	defer c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)()
 	signals := make(chan os.Signal, 1)
 	unlessIgnored := slices.DeleteFunc([]os.Signal{syscall.SIGINT, syscall.SIGHUP}, signal.Ignored) // as under nohup

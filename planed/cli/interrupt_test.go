@@ -38,7 +38,7 @@ func TestInterruptedMigrationLeavesPlaneServing(t *testing.T) {
 				t.Errorf("%s, %v: exit code %d: %s", c.direction, sig, exit, stderr)
 			}
 			p.until("the plane serves again", func() bool {
-				status, _, _ := box.post(wire.PathCheckIn, box.secret, running)
+				status, _, _ := box.post(wire.PathCheckIn, box.secret, dialIfRunning)
 				return status == http.StatusOK
 			})
 		}

@@ -35,7 +35,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if m, err := owner.Machine(ctx, b.id); err != nil || m.Presence != wire.Never || m.Lifecycle.State != wire.LifecycleNever || m.Accepting {
 		t.Fatalf("Machine: got %+v, error %v; want a machine that has never checked in and accepts no work", m, err)
 	}
-	if a := b.mustCheckIn(running); a.Machine != b.id || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.Mark == "" || a.TestFloorS != 0 {
+	if a := b.mustCheckIn(dialIfRunning); a.Machine != b.id || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.Mark == "" || a.TestFloorS != 0 {
 		t.Fatalf("mustCheck(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
 	}
 	m, err := owner.Machine(ctx, b.id)
@@ -68,7 +68,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if a := b.admit(owner, ""); a.Status != wire.AdmitLiving {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitLiving`, a)
 	}
-	if status, _, _ := b.checkIn(running); status != http.StatusUnauthorized {
+	if status, _, _ := b.checkIn(dialIfRunning); status != http.StatusUnauthorized {
 		t.Fatalf("a second credential was accepted: %d", status)
 	}
 	b.secret = old
@@ -79,7 +79,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if err != nil || m.Lifecycle.State != wire.LifecycleStopped || *m.Lifecycle.Reason != "person" || m.Readiness.State != wire.Ready || m.Accepting {
 		t.Fatalf("Machine: got %+v, error %v; want a ready machine that its user stopped", m, err) // R12, R15
 	}
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if m, err = owner.Machine(ctx, b.id); err != nil || m.Lifecycle.State != wire.LifecycleRunning {
 		t.Fatalf("Machine: got %+v, error %v; want Lifecycle.State = wire.LifecycleRunning and no error", m, err)
 	}
@@ -87,7 +87,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if d, err := owner.Delete(ctx, b.id); err != nil || d.Name != "web-1" {
 		t.Fatalf(`Delete: got %+v, error %v; want Name = "web-1" and no error`, d, err)
 	}
-	if status, _, e := b.checkIn(running); status != http.StatusGone || e.Error.Code != wire.CodeRevoked || e.Error.Machine != b.id {
+	if status, _, e := b.checkIn(dialIfRunning); status != http.StatusGone || e.Error.Code != wire.CodeRevoked || e.Error.Machine != b.id {
 		t.Fatalf("check(running): got status %v, %+v; want status 410, Error.Code = wire.CodeRevoked and Error.Machine = %v", status, e, b.id)
 	}
 
@@ -108,7 +108,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew and Machine other than %v`, a, b.id)
 	}
 
-	b2.mustCheckIn(running)
+	b2.mustCheckIn(dialIfRunning)
 	mustPlaned(t, "check", "--data", p.dir)
 	if code := p.term(); code != 0 {
 		t.Fatalf("exit %d\n%s", code, p.log)

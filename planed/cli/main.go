@@ -24,7 +24,7 @@ import (
 func Main(args []string, io command.IO, version string) int {
 	app := App(version)
 	app.LoadConfig = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
-	keepOwner(app.Commands)
+	preserveFileOwner(app.Commands)
 	whole := func() *command.App { return app }
 	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
 	exit := app.Main(args, io)
@@ -80,11 +80,11 @@ func App(version string) *command.App {
 	}
 }
 
-// keepOwner wraps all commands so that new files in the data directory belong to the owner of the directory,
+// preserveFileOwner wraps all commands so that new files in the data directory belong to the owner of the directory,
 // even if root runs the command.
-func keepOwner(commands []*command.Command) {
+func preserveFileOwner(commands []*command.Command) {
 	for _, k := range commands {
-		keepOwner(k.Sub)
+		preserveFileOwner(k.Sub)
 		run := k.Run
 		if run == nil {
 			continue
@@ -92,7 +92,7 @@ func keepOwner(commands []*command.Command) {
 
 		k.Run = func(ctx context.Context, c *command.Call) error {
 			datadir.UndoFSGroup(givenDataDir(c))
-			after := datadir.KeepOwner(givenDataDir(c))
+			after := datadir.PreserveFileOwner(givenDataDir(c))
 			err := run(ctx, c)
 			if own := after(); err == nil && own != nil {
 				err = fmt.Errorf("cannot change the owner of a new file: %w", own)
@@ -136,8 +136,8 @@ func dataDir(c *command.Call) (string, error) {
 	return filepath.Abs(dir)
 }
 
-// openDir opens the data directory given by --data. This also works while the plane is running.
-func openDir(c *command.Call) (string, datadir.Plane, error) {
+// openDataDir opens the data directory given by --data. This also works while the plane is running.
+func openDataDir(c *command.Call) (string, datadir.Plane, error) {
 	dir, err := dataDir(c)
 	if err != nil {
 		return "", datadir.Plane{}, err
@@ -146,9 +146,9 @@ func openDir(c *command.Call) (string, datadir.Plane, error) {
 	return dir, p, err
 }
 
-// running connects to the plane that uses the directory. It returns nil if no plane
+// dialIfRunning connects to the plane that uses the directory. It returns nil if no plane
 // is running.
-func running(dir string) (*admin.Client, error) {
+func dialIfRunning(dir string) (*admin.Client, error) {
 	c, err := admin.Dial(dir, datadir.FileSocket)
 	if errors.Is(err, admin.ErrNotRunning) {
 		return nil, nil

@@ -23,15 +23,15 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// maintain runs the maintenance task f. If planed is running, f works through its admin socket. Otherwise, f
+// withMaintenance runs the maintenance task f. If planed is running, f works through its admin socket. Otherwise, f
 // works directly on the store.
-func maintain(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maintenance) error) error {
-	dir, p, err := openDir(c)
+func withMaintenance(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maintenance) error) error {
+	dir, p, err := openDataDir(c)
 	if err != nil {
 		return err
 	}
 
-	client, err := running(dir)
+	client, err := dialIfRunning(dir)
 	if err != nil {
 		return err
 	}
@@ -52,12 +52,12 @@ func statusCommand() *command.Command {
 		Name: "status", Summary: "show the status of the running plane",
 		Flags: append(command.JSONFlags(false), dataFlag()),
 		Run: func(ctx context.Context, c *command.Call) error {
-			dir, p, err := openDir(c)
+			dir, p, err := openDataDir(c)
 			if err != nil {
 				return err
 			}
 
-			client, err := running(dir)
+			client, err := dialIfRunning(dir)
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
 	}
 
-	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.Keep)
+	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.KeepConnections)
 	stored("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueued)
 	if g := s.Gate; g != nil {
 		words := fmt.Sprintf("version %d", g.Version)
@@ -133,11 +133,11 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("expiry", "%s", e.Summary())
 	}
 
-	if s.Notify != "" {
-		line("notify", "the --notify program failed: %s", s.Notify)
+	if s.NotifyError != "" {
+		line("notify", "the --notify program failed: %s", s.NotifyError)
 	}
-	if s.AuditSink != "" {
-		line("audit_sink", "%s", s.AuditSink)
+	if s.AuditSinkError != "" {
+		line("audit_sink", "%s", s.AuditSinkError)
 	}
 
 	for _, r := range s.Replicas {
@@ -154,7 +154,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		}
 	}
 
-	for _, words := range admin.Differences(s.Replicas) {
+	for _, words := range admin.SettingDifferences(s.Replicas) {
 		line("differs", "%s", words)
 	}
 
@@ -166,8 +166,8 @@ func checkCommand() *command.Command {
 		Name: "check", Summary: "verify the store and the audit chain",
 		Flags: append(command.JSONFlags(false), dataFlag()),
 		Run: func(ctx context.Context, c *command.Call) error {
-			err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-				r, err := m.Check(ctx)
+			err := withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+				r, err := m.CheckStore(ctx)
 				if err != nil {
 					return err
 				}
@@ -194,7 +194,7 @@ func checkCommand() *command.Command {
 			})
 
 			if damage, ok := errors.AsType[*store.DamagedError](err); ok {
-				return checkDamaged(c, damage)
+				return checkDamagedStore(c, damage)
 			}
 
 			return err
@@ -276,19 +276,19 @@ store to a new database with planed migrate.`,
 				return err
 			}
 
-			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
+			o := restore.Options{Dir: dir, BackupFile: opts.file, AuditFile: opts.replayAudit, SkipReplay: opts.acceptLostDeletions,
 				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
 			if isServerBackup(opts.file) {
 				return fault.Usagef("%s is the backup of a whole server", opts.file).
 					WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.file))
 			}
-			if (o.Audit == "") != o.Accept {
+			if (o.AuditFile == "") != o.SkipReplay {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
 			}
 
 			if _, err := datadir.Open(dir); err != nil {
-				return fault.Of(err).WithHint("%s", restore.SavedFiles(dir))
+				return fault.Of(err).WithHint("%s", restore.MissingFilesHint(dir))
 			}
 
 			r, err := restore.Run(ctx, o)
@@ -376,7 +376,7 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 	}
 }
 
-func describeUndone(u restore.Undone) string {
+func describeUndone(u restore.UndoneRotation) string {
 	switch u.Kind {
 	case wire.MaterialGate:
 		return "gate token: unless its file has the latest token, a retired one is valid again, and the plane starts a new rotation"
@@ -413,7 +413,7 @@ func recoverCommand() *command.Command {
 			command.String(&opts.owner, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
 			command.Bool(&opts.lockOthers, "lock-others", "lock all other owners, and remove the invited owner's old keys, sessions and tokens")),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return maintain(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
+			return withMaintenance(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
 				owner := opts.owner
 				if owner == "" {
 					owner = p.Owner
@@ -442,10 +442,10 @@ func recoverCommand() *command.Command {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.Display())
 					}
 
-					if len(r.Others) > 0 {
-						c.Notef("Other owners: %s", strings.Join(r.Others, ", "))
+					if len(r.OtherOwners) > 0 {
+						c.Notef("Other owners: %s", strings.Join(r.OtherOwners, ", "))
 					}
-					if len(r.Keys)+len(r.Others) > 0 {
+					if len(r.Keys)+len(r.OtherOwners) > 0 {
 						c.Notef("If any of these keys or owners may be compromised, run this command again with --lock-others.")
 					}
 

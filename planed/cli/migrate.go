@@ -60,7 +60,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	}
 
 	pause := func(ctx context.Context) error {
-		client, err := running(dir)
+		client, err := dialIfRunning(dir)
 		if client == nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 
 	var r *storemove.Report
 	const hint = "nothing is lost; to finish the migration, or if the plane still responds with 503, run the same command again"
-	err = stopSafely(ctx, c, hint, func(ctx context.Context) (err error) {
+	err = runWithGracefulStop(ctx, c, hint, func(ctx context.Context) (err error) {
 		r, err = move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: pause})
 		return err
 	})

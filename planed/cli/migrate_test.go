@@ -72,7 +72,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	stays.receipt = wire.NoReceipt
 	for _, b := range []*box{stays, deleted} {
 		b.admit(owner, "")
-		b.mustCheckIn(running)
+		b.mustCheckIn(dialIfRunning)
 	}
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	// Only planed migrate gets this variable. A DSN without a database name therefore works for planed migrate, but
@@ -110,7 +110,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		}
 
 		p.until("the plane answers 503", func() bool {
-			status, body, err := stays.post(wire.PathCheckIn, stays.secret, running)
+			status, body, err := stays.post(wire.PathCheckIn, stays.secret, dialIfRunning)
 			if errors.Is(err, syscall.ECONNREFUSED) || err == nil && status != http.StatusServiceUnavailable {
 				t.Fatalf("check-in during the move: got status %v, error %v; want success or 503, never a refused connection", status, err)
 			}
@@ -120,7 +120,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 
 	killDuring("--from", "ANALYZE")
 	p.until("the plane continues with its file", func() bool {
-		status, _, _ := stays.post(wire.PathCheckIn, stays.secret, running)
+		status, _, _ := stays.post(wire.PathCheckIn, stays.secret, dialIfRunning)
 		return status == http.StatusOK
 	})
 
@@ -137,8 +137,8 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 
 	killDuring("--to", "SELECT code, record FROM request")
 	p.migrate("--to", dsn)
-	stays.mustCheckIn(running)
-	if status, _, _ := deleted.checkIn(running); status == http.StatusOK {
+	stays.mustCheckIn(dialIfRunning)
+	if status, _, _ := deleted.checkIn(dialIfRunning); status == http.StatusOK {
 		t.Error("the deleted machine is back")
 	}
 	if stays.receipt == wire.NoReceipt || p.status().RolledBack {

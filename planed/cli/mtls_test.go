@@ -75,13 +75,13 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		"with a longer path":                forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Path += "/x" }),
 		"with a query":                      forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].RawQuery = "a=b" }),
 		"with the name only in the subject": forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs = nil }),
-		"an authority's":                    {Certificate: [][]byte{ours.Intermediate.Raw}, PrivateKey: ours.Key},
+		"an authority's":                    {Certificate: [][]byte{ours.Intermediate.Raw}, PrivateKey: ours.IntermediateKey},
 		"with another's signature": {
 			Certificate: [][]byte{append(slices.Clone(leafOf(m.cert)[:len(leafOf(m.cert))-4]), 1, 2, 3, 4), ours.Intermediate.Raw},
 			PrivateKey:  m.key,
 		},
 	} {
-		if status, words := m.over(cert, wire.PathCheckIn, running); status != 0 || !strings.Contains(words, "remote error: tls: ") {
+		if status, words := m.over(cert, wire.PathCheckIn, dialIfRunning); status != 0 || !strings.Contains(words, "remote error: tls: ") {
 			t.Errorf("a certificate %s gets %d %s", name, status, words)
 		}
 	}
@@ -94,7 +94,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		"for another machine's key":          forge(t, ours, m.id, other.key, nil),
 		"of an unknown machine":              forge(t, ours, "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", m.key, nil),
 	} {
-		if status, words := m.over(cert, wire.PathCheckIn, running); status != http.StatusUnauthorized {
+		if status, words := m.over(cert, wire.PathCheckIn, dialIfRunning); status != http.StatusUnauthorized {
 			t.Errorf("a certificate %s gets %d %s", name, status, words)
 		}
 	}
@@ -109,7 +109,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		t.Fatal(err)
 	}
 
-	req, _ := http.NewRequest("POST", mtls+wire.PathCheckIn, strings.NewReader(strings.Replace(running, `{"name"`, `{"machine":"`+other.id+`","name"`, 1)))
+	req, _ := http.NewRequest("POST", mtls+wire.PathCheckIn, strings.NewReader(strings.Replace(dialIfRunning, `{"name"`, `{"machine":"`+other.id+`","name"`, 1)))
 	req.Header.Set("Authorization", "Bearer "+other.id+"."+other.secret.Reveal())
 	req.Header.Set(wire.HeaderCheckIn, "instance=z; seq=1")
 	for _, h := range []string{"X-Fleet-Machine", "X-Forwarded-Client-Cert", "X-SSL-Client-S-DN", "X-Client-Cert"} {
@@ -135,7 +135,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	if status, _ := m.over(m.cert, wire.PathLogout, ""); status != http.StatusNotFound {
 		t.Errorf("request to PathLogout: got status %v, want status 404", status)
 	}
-	if status, words := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, words := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Errorf("request to PathCheck: got status %v, words %v; want status 200", status, words)
 	}
 }
@@ -147,14 +147,14 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
-	_, nobody, err := (&mtlsBox{box: &box{p: p, id: m.id, instance: "i", http: m.http}}).post(wire.PathCheckIn, secret.New("fm_"), running)
+	_, nobody, err := (&mtlsBox{box: &box{p: p, id: m.id, instance: "i", http: m.http}}).post(wire.PathCheckIn, secret.New("fm_"), dialIfRunning)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	thief := ecKey(t)
 	for path, body := range map[string]string{
-		wire.PathCheckIn:     running,
+		wire.PathCheckIn:     dialIfRunning,
 		wire.PathRotate:      fmt.Sprintf(`{"generation":2,"digest":"%s"}`, secret.New("fm_").Digest().Hex()),
 		wire.PathCertificate: fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, thief)),
 	} {
@@ -169,7 +169,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 		if _, err := c.AskToRotate(t.Context(), m.id, 0, kind); err != nil {
 			t.Fatal(err)
 		}
-		if status, _, _ := m.post(wire.PathCheckIn, m.secret, running); status != http.StatusUnauthorized {
+		if status, _, _ := m.post(wire.PathCheckIn, m.secret, dialIfRunning); status != http.StatusUnauthorized {
 			t.Errorf("asked for %q: a check gets %d", kind, status)
 		}
 		if status, _ := m.certify(thief, nil); status != http.StatusUnauthorized {
@@ -194,7 +194,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 
@@ -224,23 +224,23 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	// restart of the plane.
 	p.kill()
 	p.start()
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 
-	if status, _, _ := m.post(wire.PathCheckIn, m.secret, running); status != http.StatusUnauthorized {
+	if status, _, _ := m.post(wire.PathCheckIn, m.secret, dialIfRunning); status != http.StatusUnauthorized {
 		t.Errorf("the old secret gets %d", status)
 	}
 
 	kept := m.with(m.cert)
-	if status, _, err := m.send(kept, wire.PathCheckIn, running, ""); status != http.StatusOK {
+	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 
-	if status, body, _ := m.post(wire.PathCheckIn, next, running); status != http.StatusOK {
+	if status, body, _ := m.post(wire.PathCheckIn, next, dialIfRunning); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %d, body %s; want status 200", status, body)
 	}
-	if status, out, _ := m.send(kept, wire.PathCheckIn, running, ""); status != http.StatusConflict {
+	if status, out, _ := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusConflict {
 		t.Errorf("the old certificate gets %d %s on an open connection", status, out)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusConflict {
@@ -264,12 +264,12 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 		t.Fatalf("certify: got status %v, body %v; want status 200", status, body)
 	}
 
-	m.mustCheckIn(running) // the bearer secret works until the certificate is used
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	m.mustCheckIn(dialIfRunning) // the bearer secret works until the certificate is used
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 
-	if status, _, _ := m.post(wire.PathCheckIn, next, running); status != http.StatusUnauthorized {
+	if status, _, _ := m.post(wire.PathCheckIn, next, dialIfRunning); status != http.StatusUnauthorized {
 		t.Errorf("request to PathCheck: got status %v, want status 401", status)
 	}
 }
@@ -287,14 +287,14 @@ func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
 	}
 
 	fresh := m.cert
-	if status, _ := m.over(old, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, _ := m.over(old, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Error("before the new key is used, the old one gets", status)
 	}
 
-	if status, body := m.over(fresh, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(fresh, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
-	if status, body := m.over(old, wire.PathCheckIn, running); status != http.StatusConflict || !strings.Contains(body, wire.CodeBehind) {
+	if status, body := m.over(old, wire.PathCheckIn, dialIfRunning); status != http.StatusConflict || !strings.Contains(body, wire.CodeBehind) {
 		t.Errorf("request to PathCheck: got status %v, body %q; want status 409 and body containing wire.CodeBehind", status, body)
 	}
 
@@ -311,7 +311,7 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
 	kept := m.with(m.cert)
-	if status, _, err := m.send(kept, wire.PathCheckIn, running, ""); status != http.StatusOK {
+	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 
@@ -319,7 +319,7 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 		t.Fatal(err)
 	}
 
-	status, out, err := m.send(kept, wire.PathCheckIn, running, "")
+	status, out, err := m.send(kept, wire.PathCheckIn, dialIfRunning, "")
 	if err != nil || status != http.StatusGone || !strings.Contains(string(out), m.id) {
 		t.Errorf("request to PathCheck: got status %d, stdout %s, error %v; want status 410, output containing %q and no error", status, out, err, m.id)
 	}
@@ -339,13 +339,13 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
 	kept := m.with(m.cert)
-	status, _, err := m.send(kept, wire.PathCheckIn, running, "")
+	status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, "")
 	if err != nil || status != http.StatusOK && status != http.StatusUnauthorized {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 or 401", status, err)
 	}
 
 	p.until("the certificate expires", func() bool {
-		status, _, _ = m.send(kept, wire.PathCheckIn, running, "")
+		status, _, _ = m.send(kept, wire.PathCheckIn, dialIfRunning, "")
 		return status != http.StatusOK
 	})
 
@@ -470,7 +470,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	m := p.mtlsBox(p.owner(), mtls, "box")
 	old := m.cert
 	kept := m.with(old)
-	if status, _, err := m.send(kept, wire.PathCheckIn, running, ""); status != http.StatusOK {
+	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 
@@ -489,11 +489,11 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the new chain is presented", func() bool { return !slices.Equal(p.presented(), before) })
-	if status, _, err := m.send(kept, wire.PathCheckIn, running, ""); status != http.StatusOK {
+	if status, _, err := m.send(kept, wire.PathCheckIn, dialIfRunning, ""); status != http.StatusOK {
 		t.Error("the kept connection:", status, err)
 	}
 
-	if status, body := m.over(old, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(old, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Error("the old certificate:", status, body)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
@@ -503,7 +503,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 		t.Error("the certificate comes from the old intermediate")
 	}
 
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 }
@@ -534,7 +534,7 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 	c := p.owner()
 	b := p.newBox()
 	b.admit(c, "box")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if _, err := c.AskToRotate(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
 		t.Errorf(`AskToRotate(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
 	}
@@ -561,14 +561,14 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	mustPlaned(t, "gate", "new", file, "--version", "7")
 	p.flags = append(p.flags, "--gate-token-file", file)
 	p.start()
-	if status, _, err := m.post(wire.PathCheckIn, m.secret, running); err != nil || status != http.StatusUnauthorized {
+	if status, _, err := m.post(wire.PathCheckIn, m.secret, dialIfRunning); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("request to PathCheck: got status %v, error %v; want status 401 and no error", status, err)
 	}
 
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		t.Fatalf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusUnauthorized {
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusUnauthorized {
 		t.Errorf("without the gate token, a check gets %d %s", status, body)
 	}
 
@@ -602,7 +602,7 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 		t.Fatalf("fetch: got status %d, want status 200 and the current gate token", status)
 	}
 
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, mtls+wire.PathCheckIn, strings.NewReader(running))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, mtls+wire.PathCheckIn, strings.NewReader(dialIfRunning))
 	if err != nil {
 		t.Fatal(err)
 	}

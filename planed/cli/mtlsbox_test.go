@@ -49,7 +49,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	p.t.Helper()
 	m := &mtlsBox{box: p.newBox(), mtls: mtls, key: ecKey(p.t)}
 	m.admit(c, name)
-	m.mustCheckIn(running)
+	m.mustCheckIn(dialIfRunning)
 	if _, err := c.AskToRotate(p.t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		p.t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		p.t.Fatalf("certify: %d %s", status, body)
 	}
-	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
+	if status, body := m.over(m.cert, wire.PathCheckIn, dialIfRunning); status != http.StatusOK {
 		p.t.Fatalf("check: %d %s", status, body)
 	}
 
@@ -180,13 +180,13 @@ func (m *mtlsBox) over(c tls.Certificate, path, body string) (int, string) {
 }
 
 // authority reads the keys of the plane, like an attacker on its host.
-func (p *plane) authority() *ca.Server {
+func (p *plane) authority() *ca.Authority {
 	p.t.Helper()
 	plane, err := datadir.Load(p.dir)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	a, err := datadir.Authority(p.dir, plane)
+	a, err := datadir.LoadAuthority(p.dir, plane)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -194,7 +194,7 @@ func (p *plane) authority() *ca.Server {
 }
 
 // forge issues a certificate with the keys of an authority.
-func forge(t *testing.T, under *ca.Server, id string, key *ecdsa.PrivateKey, change func(*x509.Certificate)) tls.Certificate {
+func forge(t *testing.T, under *ca.Authority, id string, key *ecdsa.PrivateKey, change func(*x509.Certificate)) tls.Certificate {
 	t.Helper()
 	now := time.Now()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: id}, URIs: []*url.URL{ca.MachineURI("localhost", id)},
@@ -204,7 +204,7 @@ func forge(t *testing.T, under *ca.Server, id string, key *ecdsa.PrivateKey, cha
 		change(tmpl)
 	}
 
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, under.Intermediate, key.Public(), under.Key)
+	der, err := x509.CreateCertificate(rand.Reader, tmpl, under.Intermediate, key.Public(), under.IntermediateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +213,7 @@ func forge(t *testing.T, under *ca.Server, id string, key *ecdsa.PrivateKey, cha
 }
 
 // anotherCA is an authority that does not belong to the plane.
-func anotherCA(t *testing.T) *ca.Server {
+func anotherCA(t *testing.T) *ca.Authority {
 	t.Helper()
 	rootKey, key := ecKey(t), ecKey(t)
 	root, err := ca.NewRoot(rootKey, time.Now())
@@ -224,5 +224,5 @@ func anotherCA(t *testing.T) *ca.Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &ca.Server{Root: root, Intermediate: inter, Key: key, Now: time.Now, TrustDomain: "localhost"}
+	return &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: key, Now: time.Now, TrustDomain: "localhost"}
 }

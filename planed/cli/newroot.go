@@ -47,12 +47,12 @@ func newRootCommand() *command.Command {
 				return err
 			}
 
-			root, err := datadir.NewRoot(dir, file, time.Now())
+			root, err := datadir.CreateNextRoot(dir, file, time.Now())
 			if err != nil {
 				return err
 			}
 			if c.WantsJSON() {
-				return c.PrintJSON(newRootDoc{schemaNewRoot, certificateOf(root, rootAhead), file})
+				return c.PrintJSON(newRootDoc{schemaNewRoot, newCertificateDoc(root, rootRenewalMargin), file})
 			}
 
 			c.Stdout.Printf("%s\n", ca.Pin(root))

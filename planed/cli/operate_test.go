@@ -55,7 +55,7 @@ func (k *killed) try() (int, error) {
 			continue
 		}
 
-		status, out, err := k.post(wire.PathCheckIn, s, running)
+		status, out, err := k.post(wire.PathCheckIn, s, dialIfRunning)
 		if err != nil {
 			return 0, err
 		}
@@ -204,7 +204,7 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 
 	var wg sync.WaitGroup
 	answered := make(chan string, 512)
@@ -337,7 +337,7 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 
 	out, errOut, exit := planed(t, "status", "--data", p.dir, "--json")
 	var st struct {

@@ -128,7 +128,7 @@ func (p *proxied) use() {
 	}
 	box := p.newBox()
 	box.admit(p.client(secret.FromString(strings.TrimSpace(fileText(p.t, sessions[0])))), "web")
-	box.mustCheckIn(running)
+	box.mustCheckIn(dialIfRunning)
 	p.run(p.fleet, "delete", "web", "--yes")
 	p.run(p.fleet, "rotate", "url", "--to", "https://localhost:"+p.second, "--key", key, "--timeout", "2m")
 }

@@ -31,7 +31,7 @@ func (b *box) rotated(generation int) (before secret.Text) {
 		b.p.t.Fatalf("request to PathRotate: got status %v, output %q, error %v; want status 200 and no error", status, string(out), err)
 	}
 	before, b.secret = b.secret, next
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	return before
 }
 
@@ -83,7 +83,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	for _, name := range []string{"stays", "deleted", "rotated", "twice"} {
 		b := p.newBox()
 		b.admit(owner, name)
-		b.mustCheckIn(running)
+		b.mustCheckIn(dialIfRunning)
 		boxes[name] = b
 	}
 
@@ -118,7 +118,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	boxes["twice"].rotated(3)
 	late := p.newBox()
 	late.admit(owner, "late")
-	late.mustCheckIn(running)
+	late.mustCheckIn(dialIfRunning)
 	if _, err := owner.LockPerson(t.Context(), "mo"); err != nil {
 		t.Fatal(err)
 	}
@@ -159,19 +159,19 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 
 	p.start()
-	boxes["stays"].mustCheckIn(running)
-	if status, _, e := boxes["deleted"].checkIn(running); status != http.StatusGone || e.Error.Code != wire.CodeRevoked {
+	boxes["stays"].mustCheckIn(dialIfRunning)
+	if status, _, e := boxes["deleted"].checkIn(dialIfRunning); status != http.StatusGone || e.Error.Code != wire.CodeRevoked {
 		t.Error("a deleted machine works again:", status, e)
 	}
 
-	if status, _, _ := boxes["rotated"].checkIn(running); status != http.StatusUnauthorized {
+	if status, _, _ := boxes["rotated"].checkIn(dialIfRunning); status != http.StatusUnauthorized {
 		t.Errorf("check(running): got status %v, want status 401", status)
 	}
 
 	boxes["rotated"].secret = before // the machine tries its previous secret
-	boxes["rotated"].mustCheckIn(running)
+	boxes["rotated"].mustCheckIn(dialIfRunning)
 	for _, b := range []*box{boxes["twice"], late} {
-		if status, _, _ := b.checkIn(running); status != http.StatusUnauthorized {
+		if status, _, _ := b.checkIn(dialIfRunning); status != http.StatusUnauthorized {
 			t.Errorf("check(running): got status %v, want status 401", status)
 		}
 	}
@@ -379,7 +379,7 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
@@ -407,7 +407,7 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	}
 
 	p.start()
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if left, _ := filepath.Glob(filepath.Join(p.dir, ".restore-*")); len(left) > 0 {
 		t.Errorf("left = %v, want nothing", left)
 	}

@@ -43,7 +43,7 @@ the command again with --replay-audit.`,
 }
 
 func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptions) error {
-	recovery := restore.Recovery{LogName: opts.replayAudit, Accept: opts.acceptLostDeletions}
+	recovery := restore.Recovery{LogName: opts.replayAudit, SkipReplay: opts.acceptLostDeletions}
 	if opts.replayAudit != "" {
 		if opts.acceptLostDeletions {
 			return fault.Usagef("cannot use --replay-audit with --accept-lost-deletions")
@@ -56,7 +56,7 @@ func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptio
 		recovery.Log = file
 	}
 
-	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+	return withMaintenance(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		report, err := m.RecoverRollback(ctx, recovery)
 		return c.PrintResult(report, err, func() error { return printRecovered(c.Stdout, report) })
 	})

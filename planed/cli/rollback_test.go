@@ -147,7 +147,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	recoverWith(fault.Refused, "another plane", "--replay-audit", other.auditCopy(other.owner(), "foreign.jsonl"))
 	recoverWith(fault.Refused, "none of the lost entries", "--replay-audit", p.auditCopy(p.client(session), "new.jsonl"))
 	recoverWith(0, "deleted      "+stolen.id, "--replay-audit", survivor)
-	if status, _, _ := stolen.checkIn(running); status != http.StatusGone {
+	if status, _, _ := stolen.checkIn(dialIfRunning); status != http.StatusGone {
 		t.Errorf("the deleted machine gets status %d, want 410", status)
 	}
 
@@ -161,7 +161,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	wantVoided("second-mistake:1", "wanted:1")
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", survivor)
 	recoverWith(0, "deleted      "+retired.id, "--replay-audit", complete)
-	if status, _, _ := retired.checkIn(running); status != http.StatusGone {
+	if status, _, _ := retired.checkIn(dialIfRunning); status != http.StatusGone {
 		t.Errorf("after the complete log, the deleted machine gets status %d, want 410", status)
 	}
 
@@ -200,7 +200,7 @@ func TestMachineWitnessesRollback(t *testing.T) {
 	owner := p.owner()
 	b.admit(owner, "witness")
 	b.receipt = wire.NoReceipt
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	p.term()
 	storeFile := filepath.Join(p.dir, "plane.db")
 	snapshot, err := os.ReadFile(storeFile)
@@ -212,7 +212,7 @@ func TestMachineWitnessesRollback(t *testing.T) {
 	p.newBox().admit(owner, "lost")
 	p.term()
 	p.start() // a new process issues a receipt for its current head
-	b.mustCheckIn(running)
+	b.mustCheckIn(dialIfRunning)
 	if p.status().RolledBack {
 		t.Fatal("a restart counts as a rollback")
 	}
@@ -225,7 +225,7 @@ func TestMachineWitnessesRollback(t *testing.T) {
 	if p.status().RolledBack {
 		t.Fatal("the plane reports a rollback before any witness has spoken")
 	}
-	b.checkIn(running)
+	b.checkIn(dialIfRunning)
 	if !p.status().RolledBack {
 		t.Error("the plane ignores a machine's receipt for an entry that it lost")
 	}

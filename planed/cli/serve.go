@@ -49,7 +49,7 @@ type serveOptions struct {
 	drainDelay             time.Duration
 	requireTouch           bool
 	auditSink              string
-	notify                 string
+	notifyProgram          string
 	notifyGroup            bool
 	logLevel               string
 	logJSON                bool
@@ -81,7 +81,7 @@ func serveCommand(version string) *command.Command {
 				err = runServe(ctx, o)
 			}
 			if f := fault.Of(err); f != nil && f.Hint == "" && c.Getenv("INVOCATION_ID") != "" { // systemd sets the variable
-				return f.WithHint("%s", unitHint(err))
+				return f.WithHint("%s", sandboxHint(err))
 			}
 			return err
 		},
@@ -94,7 +94,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
 		command.String(&opts.auditSink, "audit-sink", "",
 			"copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
-		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
+		command.String(&opts.notifyProgram, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
 		command.Bool(&opts.notifyGroup, "notify-group",
 			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").SetAnywhere(&opts.notifyGroupSet),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
@@ -163,8 +163,8 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--tls-cert and --tls-key must be used together")
 	}
 
-	if o.Policy.TestFloor > machine.Floor {
-		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.Floor, o.Policy.TestFloor)
+	if o.Policy.TestFloor > machine.IntervalFloor {
+		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.IntervalFloor, o.Policy.TestFloor)
 	}
 	if o.Policy.TestSilence != 0 && o.Policy.TestFloor == 0 {
 		return nil, fault.Usagef("--test-silence requires --test-floor")
@@ -215,14 +215,14 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	if o.MetricsListen != "" && !o.MetricsRemote {
-		if err := loopback(o.MetricsListen); err != nil {
+		if err := checkLoopback(o.MetricsListen); err != nil {
 			return nil, err
 		}
 	}
 
-	o.ExpectsBackups = setup.Manages(o.Dir)
-	if program := opts.notify; program != "" {
-		if o.Notify, err = exec.LookPath(program); err != nil {
+	o.ExpectsBackups = setup.ManagesDir(o.Dir)
+	if program := opts.notifyProgram; program != "" {
+		if o.NotifyProgram, err = exec.LookPath(program); err != nil {
 			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("specify a single executable file, without arguments")
 		}
 	}
@@ -232,24 +232,24 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, fault.Usagef("--log-level must be debug, info, warn or error, not %q", opts.logLevel)
 	}
 
-	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.ProgramOutputWriter(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
+	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.ProgramOutputWriter(), JSONFormat: opts.logJSON, DisableTime: logsToJournal(c)})
 	if o.Plane, err = datadir.Open(dir); err != nil {
 		return nil, err
 	}
 
 	o.NotifyGroup = opts.notifyGroup
 	if !opts.notifyGroupSet {
-		o.NotifyGroup = o.Plane.NotifyGroup || notify.Program(o.Notify).ReachesPeople(c.Getenv)
+		o.NotifyGroup = o.Plane.NotifyGroup || notify.Program(o.NotifyProgram).IsMailOrChat(c.Getenv)
 	}
 
-	if o.MTLSURL, err = mtlsURL(opts.mtlsURL, o.Plane); err != nil {
+	if o.MTLSURL, err = parseMTLSURL(opts.mtlsURL, o.Plane); err != nil {
 		return nil, err
 	}
 	if err := opts.pages.apply(o); err != nil {
 		return nil, err
 	}
 	if len(o.Listen) == 0 {
-		o.Listen = []string{listenAddr(o.Plane.URL)}
+		o.Listen = []string{defaultListenAddr(o.Plane.URL)}
 	}
 
 	o.DSNFile = opts.dsnFile
@@ -265,13 +265,13 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	return o, nil
 }
 
-// underJournal reports whether the log goes to the systemd journal, which adds the
+// logsToJournal reports whether the log goes to the systemd journal, which adds the
 // time itself.
-func underJournal(c *command.Call) bool { return c.Getenv("JOURNAL_STREAM") != "" }
+func logsToJournal(c *command.Call) bool { return c.Getenv("JOURNAL_STREAM") != "" }
 
-// listenAddr returns the default address to listen on: all interfaces, with the
+// defaultListenAddr returns the default address to listen on: all interfaces, with the
 // port of the URL.
-func listenAddr(plane string) string {
+func defaultListenAddr(plane string) string {
 	port := "443"
 	if u, err := url.Parse(plane); err == nil && u.Port() != "" {
 		port = u.Port()
@@ -279,7 +279,7 @@ func listenAddr(plane string) string {
 	return net.JoinHostPort("", port)
 }
 
-func loopback(addr string) error {
+func checkLoopback(addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fault.Usagef("--metrics-listen: %s", err)
@@ -296,7 +296,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if os.Getenv("GOGC") == "" {
-		wg.Go(func() { limitGarbage(ctx) })
+		wg.Go(func() { tuneGC(ctx) })
 	}
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
@@ -312,7 +312,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 			return err
 		}
 	}
-	s, err := server.Await(ctx, o)
+	s, err := server.StartWhenReady(ctx, o)
 	for ; s != nil; s = s.Resume(ctx) {
 		if err := s.Run(ctx, hup); !errors.Is(err, server.ErrPaused) {
 			return err
@@ -321,8 +321,8 @@ func runServe(ctx context.Context, o *server.Options) error {
 	return err
 }
 
-// mtlsURL checks the value of --mtls-url. The plane's certificate must cover the URL's host.
-func mtlsURL(given string, plane datadir.Plane) (string, error) {
+// parseMTLSURL checks the value of --mtls-url. The plane's certificate must cover the URL's host.
+func parseMTLSURL(given string, plane datadir.Plane) (string, error) {
 	if given == "" {
 		return "", nil
 	}

@@ -57,7 +57,7 @@ new invitation. If you have no team, add --replay-audit or --accept-lost-deletio
 			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that ran sudo, or admin)"),
 			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation even if a user has already logged in"),
-			command.String(&opts.RecoveryKey, "recovery-key", "", "recovery key `FILE` (default: fleet-recovery.key, next to the invitation)"),
+			command.String(&opts.RecoveryKeyPath, "recovery-key", "", "recovery key `FILE` (default: fleet-recovery.key, next to the invitation)"),
 			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all future backups"),
 		).With(opts.notifyFlags().InHelpSection("notifications")...).With(command.Flags{
 			command.String(&opts.restore.File, "restore", "", "restore the server from the backup in `FILE`"),
@@ -87,11 +87,11 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		return err
 	}
 
-	if opts.RecoveryKey, err = filepath.Abs(cmp.Or(opts.RecoveryKey, filepath.Join(filepath.Dir(opts.InviteFile), "fleet-recovery.key"))); err != nil {
+	if opts.RecoveryKeyPath, err = filepath.Abs(cmp.Or(opts.RecoveryKeyPath, filepath.Join(filepath.Dir(opts.InviteFile), "fleet-recovery.key"))); err != nil {
 		return err
 	}
 
-	opts.Say = func(subject, format string, args ...any) {
+	opts.ReportStep = func(subject, format string, args ...any) {
 		if !c.WantsJSON() {
 			c.Stdout.Printf("%-11s %s\n", subject, fmt.Sprintf(format, args...))
 		}
@@ -102,7 +102,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 	}
 
 	var result *setup.Result
-	err = stopSafely(ctx, c, "to finish the setup, run the same command again", func(ctx context.Context) (err error) {
+	err = runWithGracefulStop(ctx, c, "to finish the setup, run the same command again", func(ctx context.Context) (err error) {
 		result, err = setup.Run(ctx, opts.Options)
 		return err
 	})
@@ -110,9 +110,9 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 		return err
 	}
 
-	noteDoubts(c, result.Doubts)
+	printWarnings(c, result.URLErrors)
 	if !c.WantsJSON() {
-		noteNextSteps(c, result, opts.InviteFile)
+		printNextSteps(c, result, opts.InviteFile)
 		return nil
 	}
 
@@ -127,7 +127,7 @@ func printPlane(c *command.Call, result *setup.Result, inviteFile string) error 
 	return c.PrintJSON(doc)
 }
 
-func noteDoubts(c *command.Call, doubts []error) {
+func printWarnings(c *command.Call, doubts []error) {
 	for _, doubt := range doubts {
 		c.Notef("planed: warning: %s", doubt)
 	}
@@ -136,13 +136,13 @@ func noteDoubts(c *command.Call, doubts []error) {
 	}
 }
 
-func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
+func printNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 	c.Notef("\nAllow TCP traffic to port %s through the firewall.", strings.Join(result.Ports, " and port "))
-	if result.RootKey != "" {
-		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKey)
+	if result.RootKeyPath != "" {
+		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKeyPath)
 	}
-	if result.RecoveryKey != "" {
-		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKey)
+	if result.RecoveryKeyPath != "" {
+		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKeyPath)
 	}
 	if result.LatestBackup != "" {
 		source := result.LatestBackup

@@ -15,8 +15,8 @@ import (
 func (opts *setupOptions) restoreFlags() command.Flags {
 	return command.Flags{
 		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the pin in the recovery key file)"),
-		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, replay the deletions, locks and cancellations in the audit `FILE`"),
-		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, accept that everything deleted or locked since the backup works again"),
+		command.String(&opts.restore.AuditFile, "replay-audit", "", "without a team, replay the deletions, locks and cancellations in the audit `FILE`"),
+		command.Bool(&opts.restore.SkipReplay, "accept-lost-deletions", "without a team, accept that everything deleted or locked since the backup works again"),
 		databaseLostFlag(&opts.restore.DatabaseLost),
 		command.String(&opts.unpack, "unpack", "", "only verify the backup and extract its files into the new `DIR`"),
 	}
@@ -33,7 +33,7 @@ func (opts *setupOptions) checkRestore(c *command.Call) error {
 		return fault.Usagef("--%s requires --restore", strings.TrimLeft(given, "-"))
 	case from.File != "" && (opts.NewRecoveryKey || opts.NewInvitation || opts.Owner != ""):
 		return fault.Usagef("--restore cannot be used with --new-recovery-key, --new-invitation or --owner")
-	case from.Audit != "" && from.Accept, opts.unpack != "" && (from.Audit != "" || from.Accept):
+	case from.AuditFile != "" && from.SkipReplay, opts.unpack != "" && (from.AuditFile != "" || from.SkipReplay):
 		return fault.Usagef("use only one of --replay-audit, --accept-lost-deletions and --unpack")
 	}
 	return nil
@@ -45,7 +45,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	}
 
 	var result *setup.Result
-	err := stopSafely(ctx, c, "to finish the restore, run the same command again", func(ctx context.Context) (err error) {
+	err := runWithGracefulStop(ctx, c, "to finish the restore, run the same command again", func(ctx context.Context) (err error) {
 		result, err = setup.Restore(ctx, opts.Options, opts.restore)
 		return err
 	})
@@ -53,7 +53,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		return err
 	}
 
-	for _, doubt := range result.Doubts {
+	for _, doubt := range result.URLErrors {
 		c.Notef("planed: warning: %s", doubt)
 	}
 
@@ -61,7 +61,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		return printPlane(c, result, opts.InviteFile)
 	}
 	if !result.Invited {
-		printRestoreReport(result.Restored, opts.Say)
+		printRestoreReport(result.Restored, opts.ReportStep)
 	}
 
 	c.Notef("\nPoint %s at this host, and allow TCP traffic to port %s through the firewall.", result.Plane.URL, strings.Join(result.Ports, " and port "))
@@ -69,7 +69,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, then run this command again with --url or --depot-url.")
 	}
 
-	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
+	c.Notef("Move %s off this host once the server works.", opts.RecoveryKeyPath)
 	c.Notef("The next backup runs tonight; keep %s until then.", opts.restore.File)
 	if !result.Invited {
 		c.Notef("All users must log in again: fleet login")

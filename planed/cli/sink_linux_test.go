@@ -123,7 +123,7 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 
 	head := audit.Genesis
 	for _, e := range all.Entries {
-		if head, err = audit.Next(head, e); err != nil {
+		if head, err = audit.VerifyNext(head, e); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -147,7 +147,7 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 				return err
 			}
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
-			v, err := json.Marshal(audit.Link(before, audit.Event{At: e.At.Time, Actor: "person:eve", Action: e.Action, Subject: e.Subject}))
+			v, err := json.Marshal(audit.NextEntry(before, audit.Event{At: e.At.Time, Actor: "person:eve", Action: e.Action, Subject: e.Subject}))
 			if err != nil {
 				return err
 			}

@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	// tolerated is the largest difference that is no jump. The file is up to an hour old when the plane stops.
-	tolerated = 3 * time.Hour
-	// longestDoubt is the running time after which any jump is accepted.
-	longestDoubt = 7 * 24 * time.Hour
+	// jumpThreshold is the largest difference that is no jump. The file is up to an hour old when the plane stops.
+	jumpThreshold = 3 * time.Hour
+	// acceptJumpAfter is the running time after which any jump is accepted.
+	acceptJumpAfter = 7 * 24 * time.Hour
 )
 
 // record is the content of the file.
@@ -41,14 +41,14 @@ type record struct {
 type Guard struct {
 	file string
 
-	mu     sync.Mutex
-	record record
-	asked  time.Time // when Trusts or Open last ran, with a monotonic reading
+	mu         sync.Mutex
+	record     record
+	lastCallAt time.Time // when TrustsClock or Open last ran, with a monotonic reading
 }
 
 // Open reads the file. lastRan is used if the file has no time.
 func Open(file string, lastRan time.Time) *Guard {
-	g := &Guard{file: file, asked: time.Now()}
+	g := &Guard{file: file, lastCallAt: time.Now()}
 	b, err := textfile.ReadFile(file, 1<<10)
 	if err != nil || json.Unmarshal(b, &g.record) != nil || g.record.Trusted.IsZero() {
 		g.record = record{Trusted: lastRan}
@@ -56,9 +56,9 @@ func Open(file string, lastRan time.Time) *Guard {
 	return g
 }
 
-// Trusts reports whether records may be deleted because they are too old at the time "now". Call it about once an hour.
+// TrustsClock reports whether records may be deleted because they are too old at the time "now". Call it about once an hour.
 // A nil *Guard trusts every time.
-func (g *Guard) Trusts(now time.Time) bool {
+func (g *Guard) TrustsClock(now time.Time) bool {
 	if g == nil {
 		return true
 	}
@@ -66,11 +66,11 @@ func (g *Guard) Trusts(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.record.Doubted += time.Since(g.asked)
-	g.asked = time.Now()
+	g.record.Doubted += time.Since(g.lastCallAt)
+	g.lastCallAt = time.Now()
 	now = now.Round(0)
 	jump := now.Sub(g.record.Trusted.Add(g.record.Doubted)).Abs()
-	trusted := jump <= tolerated || g.record.Doubted >= min(jump, longestDoubt)
+	trusted := jump <= jumpThreshold || g.record.Doubted >= min(jump, acceptJumpAfter)
 	if trusted {
 		g.record = record{Trusted: now.UTC()}
 	}

@@ -14,8 +14,8 @@ import (
 
 const fileLastBackup = "backup.json"
 
-// SavedFiles are the files that a server's backup has beside the store. A root key is never among them.
-var SavedFiles = slices.Concat(SharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
+// BackupFiles are the files that a server's backup has beside the store. A root key is never among them.
+var BackupFiles = slices.Concat(SharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
 
 // BackupRecord describes a server's last backup. The zero value only says that the plane should have backups.
 type BackupRecord struct {
@@ -23,13 +23,13 @@ type BackupRecord struct {
 	// URL and CAPin are those of the plane in the backup.
 	URL   string `json:"url,omitempty"`
 	CAPin string `json:"ca_pin,omitempty"`
-	// BeforeRotation is set by LastBackup if the plane has another URL or root by now.
-	BeforeRotation bool `json:"-"`
+	// PredatesRotation is set by LastBackup if the plane has another URL or root by now.
+	PredatesRotation bool `json:"-"`
 }
 
 // RecordBackup notes the time of the server's last backup, and the plane that the backup has.
 func RecordBackup(dir string, at time.Time, saved Plane) error {
-	return durable.WriteFile(filepath.Join(dir, fileLastBackup), indent(BackupRecord{At: at.UTC(), URL: saved.URL, CAPin: saved.CAPin}), 0o600)
+	return durable.WriteFile(filepath.Join(dir, fileLastBackup), marshalIndented(BackupRecord{At: at.UTC(), URL: saved.URL, CAPin: saved.CAPin}), 0o600)
 }
 
 // LastBackup returns what RecordBackup has noted. A damaged record counts as no backup.
@@ -39,7 +39,7 @@ func LastBackup(dir string) (last BackupRecord, isOn bool) {
 		return BackupRecord{}, !errors.Is(err, fs.ErrNotExist)
 	}
 	if now, err := Load(dir); err == nil && last.URL != "" {
-		last.BeforeRotation = now.URL != last.URL || now.CAPin != last.CAPin
+		last.PredatesRotation = now.URL != last.URL || now.CAPin != last.CAPin
 	}
 	return last, true
 }

@@ -12,7 +12,7 @@ func TestStartWithClockTwoYearsAheadDeletesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		began := time.Now()
-		if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://plane.example", Owner: "dana", Now: began}); err != nil {
+		if _, err := Init(t.Context(), InitOptions{Dir: dir, URL: "https://plane.example", Owner: "dana", Now: began}); err != nil {
 			t.Fatal(err)
 		}
 

@@ -50,7 +50,7 @@ const (
 )
 
 // SharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
-var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, nextRoot, nextIntermediate, formerIntermediate}
+var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, fileNextRoot, fileNextIntermediate, fileFormerIntermediate}
 
 // InvitationLifetime is how long an owner's invitation is valid.
 const InvitationLifetime = 7 * 24 * time.Hour
@@ -76,87 +76,87 @@ type Plane struct {
 
 const schemaPlaneFile = "fleet.plane-file/v1"
 
-// plan is the content of init.json. It records Init's options so that an interrupted run can resume.
-type plan struct {
+// initPlan is the content of init.json. It records Init's options so that an interrupted run can resume.
+type initPlan struct {
 	URL     string `json:"url"`
 	Owner   string `json:"owner"`
 	RootKey string `json:"root_key"` // absolute path
 }
 
-// Options are the options of Init.
-type Options struct {
-	Dir     string
-	URL     string // in the form that wire.NormalizePlaneURL returns
-	Owner   string
-	RootKey string // path of the root key; the default is fileRootKey in Dir
-	Now     time.Time
+// InitOptions are the options of Init.
+type InitOptions struct {
+	Dir         string
+	URL         string // in the form that wire.NormalizePlaneURL returns
+	Owner       string
+	RootKeyPath string // path of the root key; the default is fileRootKey in Dir
+	Now         time.Time
 }
 
-// Made describes what Init created.
-type Made struct {
-	Plane      Plane
-	RootKey    string
-	Invitation string // path of the file with the invitation
+// InitResult describes what Init created.
+type InitResult struct {
+	Plane          Plane
+	RootKeyPath    string
+	InvitationPath string // path of the file with the invitation
 }
 
 // Init creates the data directory of a plane, or finishes an interrupted
 // initialization.
-func Init(ctx context.Context, o Options) (Made, error) {
+func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 	if err := durable.MkdirAll(o.Dir, 0o700); err != nil {
-		return Made{}, fmt.Errorf("cannot create the data directory: %w", err)
+		return InitResult{}, fmt.Errorf("cannot create the data directory: %w", err)
 	}
 
-	unlock, err := lock(o.Dir)
+	unlock, err := lockForInit(o.Dir)
 	if err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 	defer unlock()
 
-	p, err := begin(&o)
+	p, err := beginInit(&o)
 	if err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
 	if err := durable.RemoveTempFiles(o.Dir); err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
 	root, rootKey, err := makeRoot(o.Dir, p.RootKey, o.Now)
 	if err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
 	inter, err := NewIntermediate(ctx, root, rootKey, "", false, o.Now)
 	if err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
-	if err := inter.Use(o.Dir); err != nil {
-		return Made{}, err
+	if err := inter.Install(o.Dir); err != nil {
+		return InitResult{}, err
 	}
 
 	st, err := createStore(o.Dir)
 	if err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
 	file, err := InviteOwner(ctx, st, o.Dir, o.Owner, "local:init", false, o.Now)
 	if err := errors.Join(err, st.Close()); err != nil {
-		return Made{}, err
+		return InitResult{}, err
 	}
 
 	plane := Plane{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), Owner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
 		TrustDomain: ca.TrustDomain(o.URL), NotifyGroup: true}
-	if err := durable.CreateFile(filepath.Join(o.Dir, FilePlane), indent(plane), 0o600); err != nil {
-		return Made{}, err
+	if err := durable.CreateFile(filepath.Join(o.Dir, FilePlane), marshalIndented(plane), 0o600); err != nil {
+		return InitResult{}, err
 	}
 
 	// init.json has no meaning once plane.json exists.
 	durable.Remove(filepath.Join(o.Dir, fileInit))
-	return Made{Plane: plane, RootKey: p.RootKey, Invitation: file}, nil
+	return InitResult{Plane: plane, RootKeyPath: p.RootKey, InvitationPath: file}, nil
 }
 
-func lock(dir string) (func(), error) {
+func lockForInit(dir string) (func(), error) {
 	f, err := os.OpenFile(filepath.Join(dir, fileLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
@@ -168,10 +168,10 @@ func lock(dir string) (func(), error) {
 	return func() { f.Close() }, nil
 }
 
-// begin checks that the directory is safe to initialize, and records the options in init.json. If an
-// interrupted Init has already written that file, begin keeps it.
-func begin(o *Options) (plan, error) {
-	p := plan{URL: o.URL, Owner: o.Owner, RootKey: o.RootKey}
+// beginInit checks that the directory is safe to initialize, and records the options in init.json. If an
+// interrupted Init has already written that file, beginInit keeps it.
+func beginInit(o *InitOptions) (initPlan, error) {
+	p := initPlan{URL: o.URL, Owner: o.Owner, RootKey: o.RootKeyPath}
 	if p.RootKey == "" {
 		p.RootKey = filepath.Join(o.Dir, fileRootKey)
 	}
@@ -190,7 +190,7 @@ func begin(o *Options) (plan, error) {
 
 	b, err := os.ReadFile(filepath.Join(o.Dir, fileInit))
 	if err == nil {
-		var begun plan
+		var begun initPlan
 		if err := json.Unmarshal(b, &begun); err != nil {
 			return p, fmt.Errorf("cannot read %s: %s", filepath.Join(o.Dir, fileInit), err)
 		}
@@ -227,14 +227,14 @@ func begin(o *Options) (plan, error) {
 	if _, err := os.Lstat(p.RootKey); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", p.RootKey)
 	}
-	if err := restrict(o.Dir); err != nil {
+	if err := makePrivate(o.Dir); err != nil {
 		return p, err
 	}
 
-	return p, durable.WriteFile(filepath.Join(o.Dir, fileInit), indent(p), 0o600)
+	return p, durable.WriteFile(filepath.Join(o.Dir, fileInit), marshalIndented(p), 0o600)
 }
 
-func indent(v any) []byte {
+func marshalIndented(v any) []byte {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		panic(err) // cannot happen, because v is always one of our own structs
@@ -284,7 +284,7 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
-		Actor: actor, Digest: inv.Digest(), Person: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), Alone: alone,
+		Actor: actor, Digest: inv.Digest(), Person: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), LockOutOthers: alone,
 	})
 	if err != nil {
 		return "", err
@@ -327,7 +327,7 @@ func Update(dir string, change func(*Plane)) (Plane, error) {
 		return p, err
 	}
 	change(&p)
-	if err := durable.WriteFile(filepath.Join(dir, FilePlane), indent(p), 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, FilePlane), marshalIndented(p), 0o600); err != nil {
 		return p, fmt.Errorf("cannot write %s: %w", filepath.Join(dir, FilePlane), err)
 	}
 	return p, nil
@@ -356,16 +356,16 @@ type IntermediateError struct{ Err error }
 func (e *IntermediateError) Error() string { return e.Err.Error() }
 func (e *IntermediateError) Unwrap() error { return e.Err }
 
-// Authority loads the plane's certificate authority. If only the intermediate is unusable, it returns both an
+// LoadAuthority loads the plane's certificate authority. If only the intermediate is unusable, it returns both an
 // *IntermediateError and a Server without Intermediate and Key, so that the caller can still renew it.
-func Authority(dir string, p Plane) (*ca.Server, error) {
+func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
 	root, err := readCert(dir, FileRootCert)
 	if err != nil {
 		return nil, err
 	}
 
 	inter, interErr := readCert(dir, fileIntermediate)
-	next, cross, err := coming(dir)
+	next, cross, err := readRotationCerts(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -387,8 +387,8 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 
 	file := filepath.Join(dir, fileIntermediateKey)
 	key, keyErr := keystore.Open(context.Background(), file)
-	if keyErr == nil && (interErr != nil || !owns(key, inter)) {
-		c, err := finish(dir, root, key)
+	if keyErr == nil && (interErr != nil || !keyMatchesCert(key, inter)) {
+		c, err := finishRenewal(dir, root, key)
 		if err != nil {
 			return nil, fmt.Errorf("cannot finish an interrupted renewal: %w", err)
 		}
@@ -397,7 +397,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 		}
 	}
 
-	more, err := moreRoots(filepath.Join(dir, FileRoots))
+	more, err := readExtraRoots(filepath.Join(dir, FileRoots))
 	if err != nil {
 		return nil, err
 	}
@@ -405,28 +405,28 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 		more = append(more, next)
 	}
 
-	a := &ca.Server{Root: root, URL: p.URL, Now: time.Now, Roots: more, TrustDomain: p.TrustDomain}
+	a := &ca.Authority{Root: root, URL: p.URL, Now: time.Now, ExtraRoots: more, TrustDomain: p.TrustDomain}
 	if keyErr != nil {
 		return a, &IntermediateError{fmt.Errorf("cannot open the intermediate certificate's key: %w", keyErr)}
 	}
 
-	a.Cross = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !owns(key, c) || c.Equal(inter) })
+	a.CrossCerts = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !keyMatchesCert(key, c) || c.Equal(inter) })
 	switch {
 	case interErr != nil:
 		return a, &IntermediateError{interErr}
 	case inter.CheckSignatureFrom(root) != nil:
 		return a, &IntermediateError{fmt.Errorf("the certificate %s was not issued by the root %s", filepath.Join(dir, fileIntermediate), FileRootCert)}
-	case !owns(key, inter):
+	case !keyMatchesCert(key, inter):
 		return a, &IntermediateError{fmt.Errorf("the key in %s does not belong to the certificate %s", file, fileIntermediate)}
 	}
 
 	a.Intermediate = inter
-	a.Key = key
+	a.IntermediateKey = key
 	return a, nil
 }
 
-// moreRoots reads the roots that are trusted in addition to the one in use.
-func moreRoots(file string) ([]*x509.Certificate, error) {
+// readExtraRoots reads the roots that are trusted in addition to the one in use.
+func readExtraRoots(file string) ([]*x509.Certificate, error) {
 	b, err := textfile.ReadFile(file, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -9,10 +9,10 @@ import (
 	"syscall"
 )
 
-// KeepOwner ensures that files created by the root user belong to the data directory's owner, because planed
-// runs as that account and must read them. Call KeepOwner before running a command, and call the returned
+// PreserveFileOwner ensures that files created by the root user belong to the data directory's owner, because planed
+// runs as that account and must read them. Call PreserveFileOwner before running a command, and call the returned
 // function afterwards. Files that belonged to root before the command are left alone.
-func KeepOwner(dir string) (after func() error) {
+func PreserveFileOwner(dir string) (after func() error) {
 	nothing := func() error { return nil }
 	st, err := os.Stat(dir)
 	if os.Geteuid() != 0 || dir == "" || err != nil {
@@ -24,50 +24,50 @@ func KeepOwner(dir string) (after func() error) {
 		return nothing
 	}
 
-	before := rootFiles(dir)
+	before := rootOwnedFiles(dir)
 	return func() error {
 		var errs []error
-		for name, st := range rootFiles(dir) {
+		for name, st := range rootOwnedFiles(dir) {
 			if old, ok := before[name]; !ok || !os.SameFile(old, st) {
-				errs = append(errs, give(filepath.Join(dir, name), int(owner.Uid), int(owner.Gid)))
+				errs = append(errs, chownRootFile(filepath.Join(dir, name), int(owner.Uid), int(owner.Gid)))
 			}
 		}
 		return errors.Join(errs...)
 	}
 }
 
-// rootFiles returns the regular files in dir that belong to root.
-func rootFiles(dir string) map[string]fs.FileInfo {
+// rootOwnedFiles returns the regular files in dir that belong to root.
+func rootOwnedFiles(dir string) map[string]fs.FileInfo {
 	entries, _ := os.ReadDir(dir)
 	files := map[string]fs.FileInfo{}
 	for _, e := range entries {
-		if st, err := e.Info(); err == nil && ofRoot(st) {
+		if st, err := e.Info(); err == nil && isRootOwned(st) {
 			files[e.Name()] = st
 		}
 	}
 	return files
 }
 
-// ofRoot reports whether a regular file belongs to root and has no other hard link. Without the link check, the
-// directory's owner could hard-link a system file into the directory and trick KeepOwner into handing it over.
-func ofRoot(st fs.FileInfo) bool {
+// isRootOwned reports whether a regular file belongs to root and has no other hard link. Without the link check, the
+// directory's owner could hard-link a system file into the directory and trick PreserveFileOwner into handing it over.
+func isRootOwned(st fs.FileInfo) bool {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	return ok && st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1
 }
 
-func give(path string, uid, gid int) error {
+func chownRootFile(path string, uid, gid int) error {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if st, err := f.Stat(); err != nil || !ofRoot(st) { // check again: the file may have been replaced since rootFiles saw it
+	if st, err := f.Stat(); err != nil || !isRootOwned(st) { // check again: the file may have been replaced since rootOwnedFiles saw it
 		return err
 	}
 	return f.Chown(uid, gid)
 }
 
-// BecomeOwner switches to the account that owns dir, if the process runs as root. Unlike KeepOwner, it leaves
+// BecomeOwner switches to the account that owns dir, if the process runs as root. Unlike PreserveFileOwner, it leaves
 // no root-owned files behind if the process is killed. The process also gets the same access to files and
 // databases as the plane.
 func BecomeOwner(dir string) error {

@@ -28,9 +28,9 @@ type postgresFile struct {
 	DSNFile string `json:"dsn_file"`
 }
 
-// Origin returns a stable ID that ties a database to this plane. It uses the plane's creation time, because the
+// StableID returns a stable ID that ties a database to this plane. It uses the plane's creation time, because the
 // URL and the root certificate can change.
-func (p Plane) Origin() string { return p.CreatedAt.String() }
+func (p Plane) StableID() string { return p.CreatedAt.String() }
 
 // DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
 func DSNFile(dir string) (string, error) {
@@ -60,7 +60,7 @@ func SetDSNFile(dir, dsnFile string) error {
 	if old, _ := DSNFile(dir); err != nil || old == abs {
 		return err
 	}
-	return durable.WriteFile(path, indent(postgresFile{abs}), 0o600)
+	return durable.WriteFile(path, marshalIndented(postgresFile{abs}), 0o600)
 }
 
 // UsePostgres makes OpenStore use the database named in dsnFile. It fails if the store is still in plane.db.
@@ -71,7 +71,7 @@ func UsePostgres(dir, dsnFile string) error {
 
 	if old, _ := DSNFile(dir); old == "" {
 		path := filepath.Join(dir, FileStore)
-		switch token, err := bolt.FenceOf(path); {
+		switch token, err := bolt.ReadFenceToken(path); {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			return err
@@ -103,7 +103,7 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 	}
 
 	opts.Dir = dir
-	opts.Origin = p.Origin()
+	opts.Origin = p.StableID()
 	s, err := postgres.Open(context.Background(), dsn, opts)
 	if err == nil {
 		return s, nil
@@ -111,7 +111,7 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err)
 	switch {
-	case errors.Is(err, postgres.ErrLeft):
+	case errors.Is(err, postgres.ErrRetired):
 		return nil, f.WithHint("if the plane now has another database, update the connection string; if its store is now a file, this replica is not needed\nif planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
 	case errors.Is(err, postgres.ErrMoving):
 		return nil, f.WithHint("wait for planed migrate to finish, or run it again if it was interrupted")
@@ -120,8 +120,8 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
 }
 
-// Relogin reads the connection string of the plane in dir again, and gives it to its store.
-func Relogin(ctx context.Context, dir string, st *postgres.Store) error {
+// ReloadDSN reads the connection string of the plane in dir again, and gives it to its store.
+func ReloadDSN(ctx context.Context, dir string, st *postgres.Store) error {
 	dsnFile, err := DSNFile(dir)
 	if err != nil {
 		return err
@@ -133,8 +133,8 @@ func Relogin(ctx context.Context, dir string, st *postgres.Store) error {
 	return st.Relogin(ctx, dsn)
 }
 
-// Connect returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
-func Connect(dir, dsnFile string) (*postgres.Database, error) {
+// ConnectPostgres returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
+func ConnectPostgres(dir, dsnFile string) (*postgres.Database, error) {
 	p, err := Open(dir)
 	if err != nil {
 		return nil, err
@@ -143,17 +143,17 @@ func Connect(dir, dsnFile string) (*postgres.Database, error) {
 	if err != nil {
 		return nil, err
 	}
-	return postgres.Connect(dsn, p.Origin())
+	return postgres.Connect(dsn, p.StableID())
 }
 
-// fileMoveLock is the lock file that planed migrate holds while it runs. The plane pauses until the lock is
+// fileMigrationLock is the lock file that planed migrate holds while it runs. The plane pauses until the lock is
 // free, so it resumes even if planed migrate is killed.
-const fileMoveLock = "migrate.lock"
+const fileMigrationLock = "migrate.lock"
 
-// LockMove locks fileMoveLock for a migration. It waits up to a minute, because the plane itself holds the lock
+// LockMigration locks fileMigrationLock for a migration. It waits up to a minute, because the plane itself holds the lock
 // while it restarts after an earlier migration.
-func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
-	f, err := os.OpenFile(filepath.Join(dir, fileMoveLock), os.O_RDWR|os.O_CREATE, 0o600)
+func LockMigration(ctx context.Context, dir string) (unlock func(), err error) {
+	f, err := os.OpenFile(filepath.Join(dir, fileMigrationLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}

@@ -17,11 +17,11 @@ import (
 	"fleet.example/fleet/planed/keystore"
 )
 
-// staged is the temporary file that holds a new intermediate certificate until its key is in place.
-const staged = fileIntermediate + ".new"
+// fileStagedIntermediate is the temporary file that holds a new intermediate certificate until its key is in place.
+const fileStagedIntermediate = fileIntermediate + ".new"
 
-// RootKey opens the root CA's private key. If name is empty, it uses the default key file in dir.
-func RootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
+// OpenRootKey opens the root CA's private key. If name is empty, it uses the default key file in dir.
+func OpenRootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	if name == "" {
 		name = filepath.Join(dir, fileRootKey)
 	}
@@ -75,42 +75,42 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 	return r, err
 }
 
-// Use installs the intermediate in the data directory. It writes the certificate under a temporary name, then
-// writes the key, and then renames the certificate. If a crash prevents the rename, finish() completes it the
+// Install installs the intermediate in the data directory. It writes the certificate under a temporary name, then
+// writes the key, and then renames the certificate. If a crash prevents the rename, finishRenewal() completes it the
 // next time the authority is read.
-func (r *Renewal) Use(dir string) error {
-	if err := durable.WriteFile(filepath.Join(dir, staged), ca.EncodeCert(r.Certificate), 0o644); err != nil {
+func (r *Renewal) Install(dir string) error {
+	if err := durable.WriteFile(filepath.Join(dir, fileStagedIntermediate), ca.EncodeCert(r.Certificate), 0o644); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(filepath.Join(dir, fileIntermediateKey), r.keyFile, 0o600); err != nil {
 		return err
 	}
-	return durable.Rename(filepath.Join(dir, staged), filepath.Join(dir, fileIntermediate))
+	return durable.Rename(filepath.Join(dir, fileStagedIntermediate), filepath.Join(dir, fileIntermediate))
 }
 
 // NextRootKey returns the key of the next root if it is in the data directory, and otherwise nil.
 func NextRootKey(ctx context.Context, dir string, next *x509.Certificate) crypto.Signer {
 	key, err := keystore.Open(ctx, filepath.Join(dir, FileNextRootKey))
-	if err != nil || !owns(key, next) {
+	if err != nil || !keyMatchesCert(key, next) {
 		return nil
 	}
 	return key
 }
 
-// KeepNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it before Use,
+// CrossSignWithNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it before Install,
 // and only if the old intermediate no longer works.
-func (r *Renewal) KeepNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
-	cross, err := ca.Cross(r.Certificate, next, key, now)
+func (r *Renewal) CrossSignWithNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
+	cross, err := ca.CrossSign(r.Certificate, next, key, now)
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644)
+	return durable.WriteFile(filepath.Join(dir, fileNextIntermediate), ca.EncodeCert(cross), 0o644)
 }
 
-// finish completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
+// finishRenewal completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
 // returns nil if no certificate is staged, or if the staged one does not match the given key and root.
-func finish(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
-	b, err := os.ReadFile(filepath.Join(dir, staged))
+func finishRenewal(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
+	b, err := os.ReadFile(filepath.Join(dir, fileStagedIntermediate))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -119,14 +119,14 @@ func finish(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certif
 	}
 
 	c, err := ca.DecodeCert(b)
-	if err != nil || c.CheckSignatureFrom(root) != nil || !owns(key, c) {
+	if err != nil || c.CheckSignatureFrom(root) != nil || !keyMatchesCert(key, c) {
 		return nil, nil
 	}
 
-	return c, durable.Rename(filepath.Join(dir, staged), filepath.Join(dir, fileIntermediate))
+	return c, durable.Rename(filepath.Join(dir, fileStagedIntermediate), filepath.Join(dir, fileIntermediate))
 }
 
-func owns(key crypto.Signer, c *x509.Certificate) bool {
+func keyMatchesCert(key crypto.Signer, c *x509.Certificate) bool {
 	pub, ok := key.Public().(*ecdsa.PublicKey)
 	return ok && pub.Equal(c.PublicKey)
 }

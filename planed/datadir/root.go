@@ -15,14 +15,14 @@ import (
 	"fleet.example/fleet/planed/ca"
 )
 
-// These files exist during a root CA rotation. NewRoot writes the next root certificate and a cross-signed copy
+// These files exist during a root CA rotation. CreateNextRoot writes the next root certificate and a cross-signed copy
 // of the intermediate. UseNextRoot commits the switch by atomically updating the pin in plane.json, and then
 // renames both files to their final names. If a crash interrupts the renames, the next call repeats them. In
-// the meantime, Authority uses the pin to pick the right files.
+// the meantime, LoadAuthority uses the pin to pick the right files.
 const (
-	nextRoot           = "root.next.pem"
-	nextIntermediate   = "intermediate.next.pem"
-	formerIntermediate = "intermediate.former.pem" // the intermediate's certificates from former roots, newest first
+	fileNextRoot           = "root.next.pem"
+	fileNextIntermediate   = "intermediate.next.pem"
+	fileFormerIntermediate = "intermediate.former.pem" // the intermediate's certificates from former roots, newest first
 
 	// FileNextRootKey is the default place for the next root's key.
 	FileNextRootKey = "root.next.key"
@@ -40,8 +40,8 @@ func readCert(dir, name string) (*x509.Certificate, error) {
 	return c, nil
 }
 
-// certIfAny is like readCert, but returns nil if the file does not exist.
-func certIfAny(dir, name string) (*x509.Certificate, error) {
+// readCertIfExists is like readCert, but returns nil if the file does not exist.
+func readCertIfExists(dir, name string) (*x509.Certificate, error) {
 	c, err := readCert(dir, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -50,16 +50,16 @@ func certIfAny(dir, name string) (*x509.Certificate, error) {
 }
 
 // NextRoot returns the root that is ready to replace the one in use, or nil.
-func NextRoot(dir string) (*x509.Certificate, error) { return certIfAny(dir, nextRoot) }
+func NextRoot(dir string) (*x509.Certificate, error) { return readCertIfExists(dir, fileNextRoot) }
 
-// coming reads the certificates of a root rotation, if any: the next root, and the copies of the intermediate
+// readRotationCerts reads the certificates of a root rotation, if any: the next root, and the copies of the intermediate
 // that are cross-signed by the next root or by former ones.
-func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err error) {
+func readRotationCerts(dir string) (next *x509.Certificate, cross []*x509.Certificate, err error) {
 	if next, err = NextRoot(dir); err != nil {
 		return nil, nil, err
 	}
 
-	issued, err := certIfAny(dir, nextIntermediate)
+	issued, err := readCertIfExists(dir, fileNextIntermediate)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,9 +75,9 @@ func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err 
 	return next, append(cross, former...), nil
 }
 
-// NewRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
+// CreateNextRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
 // 0600, and never overwrites an existing file.
-func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
+func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	p, err := Open(dir)
 	if err != nil {
 		return nil, err
@@ -90,12 +90,12 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 			WithHint("distribute it to the machines with fleet rotate ca --to %s", ca.Pin(next))
 	}
 
-	a, err := Authority(dir, p)
+	a, err := LoadAuthority(dir, p)
 	if err != nil {
 		return nil, err
 	}
-	if len(a.Cross) >= maxFormer {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous root certificates are still valid (limit %d)", maxFormer).
+	if len(a.CrossCerts) >= maxFormerRoots {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous root certificates are still valid (limit %d)", maxFormerRoots).
 			WithHint("run planed ca renew to invalidate them; it lists any machines that would be cut off")
 	}
 
@@ -114,7 +114,7 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 		return nil, err
 	}
 
-	cross, err := ca.Cross(a.Intermediate, root, key, now)
+	cross, err := ca.CrossSign(a.Intermediate, root, key, now)
 	if err != nil {
 		return nil, err
 	}
@@ -126,11 +126,11 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	}
 
 	// Write the root last, so that it never exists without the cross-signed intermediate.
-	if err := durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, fileNextIntermediate), ca.EncodeCert(cross), 0o644); err != nil {
 		return nil, err
 	}
 
-	return root, durable.WriteFile(filepath.Join(dir, nextRoot), ca.EncodeCert(root), 0o644)
+	return root, durable.WriteFile(filepath.Join(dir, fileNextRoot), ca.EncodeCert(root), 0o644)
 }
 
 // UseNextRoot switches the plane to the next root.
@@ -148,21 +148,21 @@ func UseNextRoot(dir string) error {
 // cleanUpRoots moves the next root's files to their final names. plane.json must already pin that root.
 func cleanUpRoots(dir string, root *x509.Certificate) error {
 	at := func(name string) string { return filepath.Join(dir, name) }
-	inter, err := certIfAny(dir, fileIntermediate)
+	inter, err := readCertIfExists(dir, fileIntermediate)
 	if err != nil {
 		return err
 	}
 
 	if inter != nil && inter.CheckSignatureFrom(root) != nil {
-		if err := keepFormer(dir, inter); err != nil {
+		if err := saveFormerCert(dir, inter); err != nil {
 			return err
 		}
-		if err := durable.Rename(at(nextIntermediate), at(fileIntermediate)); err != nil {
+		if err := durable.Rename(at(fileNextIntermediate), at(fileIntermediate)); err != nil {
 			return err
 		}
 	}
 
-	return durable.Rename(at(nextRoot), at(FileRootCert))
+	return durable.Rename(at(fileNextRoot), at(FileRootCert))
 }
 
 // DropNextRoot removes the next root, unless it is already in use. It does not
@@ -179,13 +179,13 @@ func DropNextRoot(dir string) error {
 		return cleanUpRoots(dir, next)
 	}
 
-	issued, err := certIfAny(dir, nextIntermediate)
+	issued, err := readCertIfExists(dir, fileNextIntermediate)
 	if err == nil && issued != nil {
-		err = keepFormer(dir, issued)
+		err = saveFormerCert(dir, issued)
 	}
 	if err != nil {
 		return err
 	}
 
-	return errors.Join(durable.Remove(filepath.Join(dir, nextRoot)), durable.Remove(filepath.Join(dir, nextIntermediate)))
+	return errors.Join(durable.Remove(filepath.Join(dir, fileNextRoot)), durable.Remove(filepath.Join(dir, fileNextIntermediate)))
 }

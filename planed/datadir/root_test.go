@@ -35,13 +35,13 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-func authority(t *testing.T, dir string) *ca.Server {
+func authority(t *testing.T, dir string) *ca.Authority {
 	t.Helper()
 	p, err := Load(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := Authority(dir, p)
+	a, err := LoadAuthority(dir, p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,18 +53,18 @@ func authority(t *testing.T, dir string) *ca.Server {
 // must finish it.
 func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 	dir := filepath.Join(t.TempDir(), "plane")
-	if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://a.example", Owner: "dana", Now: time.Now()}); err != nil {
+	if _, err := Init(t.Context(), InitOptions{Dir: dir, URL: "https://a.example", Owner: "dana", Now: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 
 	old := authority(t, dir).Root
 	now := time.Now()
-	root, err := NewRoot(dir, filepath.Join(dir, "root.next.key"), now)
+	root, err := CreateNextRoot(dir, filepath.Join(dir, "root.next.key"), now)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := NewRoot(dir, filepath.Join(dir, "another.key"), now); err == nil || !strings.Contains(err.Error(), "already") {
+	if _, err := CreateNextRoot(dir, filepath.Join(dir, "another.key"), now); err == nil || !strings.Contains(err.Error(), "already") {
 		t.Error("a second new root was created:", err)
 	}
 
@@ -72,7 +72,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		t.Helper()
 		a := authority(t, dir)
 		for _, r := range trust {
-			if err := a.Try(now, r); err != nil {
+			if err := a.SelfTest(now, r); err != nil {
 				t.Errorf("with only root %s trusted: %v", ca.Pin(r), err)
 			}
 		}
@@ -82,15 +82,15 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 	}
 
 	verifies(dir, old, root)
-	if got := authority(t, dir); !got.Root.Equal(old) || len(got.Trusted()) != 2 {
-		t.Fatalf("%d roots are trusted", len(got.Trusted()))
+	if got := authority(t, dir); !got.Root.Equal(old) || len(got.TrustedRoots()) != 2 {
+		t.Fatalf("%d roots are trusted", len(got.TrustedRoots()))
 	}
 
 	// Simulate a crash before the file of the next root is written. Only the old root must be trusted.
 	cut := copyDir(t, dir)
-	durable.Remove(filepath.Join(cut, nextRoot))
+	durable.Remove(filepath.Join(cut, fileNextRoot))
 	verifies(cut, old)
-	if got := authority(t, cut); len(got.Trusted()) != 1 {
+	if got := authority(t, cut); len(got.TrustedRoots()) != 1 {
 		t.Error("a missing root is trusted")
 	}
 
@@ -98,7 +98,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 	// files. The next call must finish.
 	for n := range 3 {
 		cut := copyDir(t, dir)
-		for _, name := range []string{nextRoot, nextIntermediate}[:n] {
+		for _, name := range []string{fileNextRoot, fileNextIntermediate}[:n] {
 			durable.Remove(filepath.Join(cut, name))
 		}
 
@@ -108,8 +108,8 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		}
 
 		verifies(cut, old)
-		if got := authority(t, cut); !got.Root.Equal(old) || len(got.Trusted()) != 1 || n < 2 && got.Try(now, root) != nil {
-			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.Trusted()), len(got.Cross))
+		if got := authority(t, cut); !got.Root.Equal(old) || len(got.TrustedRoots()) != 1 || n < 2 && got.SelfTest(now, root) != nil {
+			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.TrustedRoots()), len(got.CrossCerts))
 		}
 	}
 
@@ -126,14 +126,14 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		func() {
 			b, err := os.ReadFile(at(done, fileIntermediate))
 			if err == nil {
-				err = os.WriteFile(at(done, formerIntermediate), b, 0o600)
+				err = os.WriteFile(at(done, fileFormerIntermediate), b, 0o600)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 		},
-		func() { os.Rename(at(done, nextIntermediate), at(done, fileIntermediate)) },
-		func() { os.Rename(at(done, nextRoot), at(done, FileRootCert)) },
+		func() { os.Rename(at(done, fileNextIntermediate), at(done, fileIntermediate)) },
+		func() { os.Rename(at(done, fileNextRoot), at(done, FileRootCert)) },
 	}
 
 	for n, step := range steps {
@@ -141,8 +141,8 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		for _, mend := range []func(string) error{UseNextRoot, DropNextRoot} {
 			cut := copyDir(t, done)
 			verifies(cut, root, old)
-			if got := authority(t, cut); !got.Root.Equal(root) || len(got.Trusted()) != 1 {
-				t.Fatalf("after step %d: %d trusted", n, len(got.Trusted()))
+			if got := authority(t, cut); !got.Root.Equal(root) || len(got.TrustedRoots()) != 1 {
+				t.Fatalf("after step %d: %d trusted", n, len(got.TrustedRoots()))
 			}
 
 			if err := mend(cut); err != nil {
@@ -151,8 +151,8 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 
 			verifies(cut, root, old)
 			got := authority(t, cut)
-			if next, err := NextRoot(cut); err != nil || next != nil || !got.Root.Equal(root) || len(got.Cross) != 1 {
-				t.Fatalf("after step %d: %v, %v, %d cross", n, next, err, len(got.Cross))
+			if next, err := NextRoot(cut); err != nil || next != nil || !got.Root.Equal(root) || len(got.CrossCerts) != 1 {
+				t.Fatalf("after step %d: %v, %v, %d cross", n, next, err, len(got.CrossCerts))
 			}
 
 			if b, err := os.ReadFile(at(cut, FileRootCert)); err != nil || string(b) != string(ca.EncodeCert(root)) {
@@ -164,13 +164,13 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 
 func TestEveryFormerRootVerifiesThePlane(t *testing.T) { // R26
 	dir, now := filepath.Join(t.TempDir(), "plane"), time.Now()
-	if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://a.example", Owner: "dana", Now: now}); err != nil {
+	if _, err := Init(t.Context(), InitOptions{Dir: dir, URL: "https://a.example", Owner: "dana", Now: now}); err != nil {
 		t.Fatal(err)
 	}
 
 	roots := []*x509.Certificate{authority(t, dir).Root}
-	for i := range maxFormer {
-		root, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now)
+	for i := range maxFormerRoots {
+		root, err := CreateNextRoot(dir, filepath.Join(t.TempDir(), "key"), now)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,12 +188,12 @@ func TestEveryFormerRootVerifiesThePlane(t *testing.T) { // R26
 
 	a := authority(t, dir)
 	for i, root := range roots {
-		if err := a.Try(now, root); err != nil {
+		if err := a.SelfTest(now, root); err != nil {
 			t.Errorf("root %d: %v", i, err)
 		}
 	}
 
-	if _, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now); err == nil || !strings.Contains(err.Error(), "too many") {
+	if _, err := CreateNextRoot(dir, filepath.Join(t.TempDir(), "key"), now); err == nil || !strings.Contains(err.Error(), "too many") {
 		t.Errorf("one more root: %v", err)
 	}
 }

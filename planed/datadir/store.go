@@ -31,16 +31,16 @@ func createStore(dir string) (store.Store, error) {
 
 // OpenStore opens the plane's store in dir. Set `offline` for maintenance while the plane is stopped. An offline
 // store does not update the record of when the plane was last running, and does not load machines into memory
-// (bolt.Options.Unloaded).
+// (bolt.Options.SkipLoad).
 func OpenStore(dir string, offline bool) (store.Store, error) {
-	clock := clockjump.Open(filepath.Join(dir, fileClock), lastChange(dir))
+	clock := clockjump.Open(filepath.Join(dir, fileClock), lastModified(dir))
 	if dsnFile, err := DSNFile(dir); err != nil {
 		return nil, err
 	} else if dsnFile != "" {
 		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, Clock: clock})
 	}
 
-	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline, Clock: clock})
+	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, SkipLoad: offline, Clock: clock})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("run planed check --data %s to see what can be recovered, then restore the store from a backup", command.Quote(dir))
@@ -59,8 +59,8 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	return s, err
 }
 
-// lastChange estimates when the plane last ran, from the times of its directory and its store.
-func lastChange(dir string) (last time.Time) {
+// lastModified estimates when the plane last ran, from the times of its directory and its store.
+func lastModified(dir string) (last time.Time) {
 	for _, path := range []string{dir, filepath.Join(dir, FileStore)} {
 		if st, err := os.Stat(path); err == nil && st.ModTime().After(last) {
 			last = st.ModTime()
@@ -69,14 +69,14 @@ func lastChange(dir string) (last time.Time) {
 	return last
 }
 
-// Salvage writes the newest readable audit entries of a damaged store to w, one per line.
-func Salvage(dir string, w io.Writer) (store.Salvageable, error) {
+// SalvageAudit writes the newest readable audit entries of a damaged store to w, one per line.
+func SalvageAudit(dir string, w io.Writer) (store.Salvageable, error) {
 	return bolt.Salvage(filepath.Join(dir, FileStore), w)
 }
 
 // OpenBackup opens a copy of a backup file, to turn it into a store.
 func OpenBackup(path string, now func() time.Time) (store.Backup, error) {
-	return openStore(path, bolt.Options{Offline: true, Unloaded: true, Backup: true, Now: now})
+	return openStore(path, bolt.Options{Offline: true, SkipLoad: true, AllowBackup: true, Now: now})
 }
 
 // MarkBackup marks a file written by store.Maintenance.Backup as a backup, so that no plane opens it as a live
@@ -96,7 +96,7 @@ func RootOf(dir string) (store.Root, error) {
 		return store.Root{}, err
 	}
 	root := store.Root{Pin: p.CAPin, PlaneCreated: p.CreatedAt.Time}
-	for _, file := range []string{FileRootCert, nextRoot} { // a backup must work even if these files are damaged
+	for _, file := range []string{FileRootCert, fileNextRoot} { // a backup must work even if these files are damaged
 		if c, err := readCert(dir, file); err == nil && ca.Pin(c) == p.CAPin {
 			root.ValidFrom = c.NotBefore
 		}

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// restrict takes access to a new data directory away from other accounts. Only root could do this for a mounted volume
+// makePrivate takes access to a new data directory away from other accounts. Only root could do this for a mounted volume
 // that belongs to root. Such a volume is accepted if only its group can write to it, because each file has its own mode.
-func restrict(dir string) error {
+func makePrivate(dir string) error {
 	st, err := os.Stat(dir)
 	if err != nil || st.Mode().Perm()&0o077 == 0 {
 		return err
@@ -43,12 +43,12 @@ func UndoFSGroup(dir string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.Type().IsRegular() {
-			removeGroup(filepath.Join(dir, e.Name()), volume.Gid)
+			removeGroupAccess(filepath.Join(dir, e.Name()), volume.Gid)
 		}
 	}
 }
 
-func removeGroup(path string, group uint32) {
+func removeGroupAccess(path string, group uint32) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return

@@ -11,13 +11,13 @@
 // an account can therefore gain anything by guessing codes: they could admit someone else's waiting
 // machine as their own. Without a login session, no code can be tried.
 //
-// At most MaxPending requests wait, and a user can enter at most MaxWrong wrong codes per hour.
+// At most MaxPending requests wait, and a user can enter at most MaxWrongCodes wrong codes per hour.
 // The count is read and written in the transaction that looks up the code. Parallel requests, a
 // restart of the plane, another session or another replica therefore allow no additional guesses. A
 // user over the limit gets the same answer for every code. So the probability that an attacker
 // with one account finds any machine within an hour, while the table is full, is at most
 //
-//	MaxWrong × MaxPending ÷ 2^40 = 20 × 4096 ÷ 2^40 ≈ 7.5 × 10⁻⁸
+//	MaxWrongCodes × MaxPending ÷ 2^40 = 20 × 4096 ÷ 2^40 ≈ 7.5 × 10⁻⁸
 //
 // or one in 13 million. If one machine is waiting, it is one in 55 billion.
 // TestGuessedCodesPerHourMatchPackageComment compares this number with the limiter.
@@ -71,17 +71,17 @@ import (
 
 // Limits on pending enrollment requests and on wrong approval codes.
 const (
-	RequestLifetime = 10 * time.Minute
-	MaxPending      = 4096
-	Relieved        = MaxPending - MaxPending/16 // how many requests remain after an eviction
-	MaxWrong        = 20                         // how many wrong codes one person can enter within Window
-	Window          = time.Hour
+	RequestLifetime      = 10 * time.Minute
+	MaxPending           = 4096
+	PendingAfterEviction = MaxPending - MaxPending/16 // how many requests remain after an eviction
+	MaxWrongCodes        = 20                         // how many wrong codes one person can enter within GuessWindow
+	GuessWindow          = time.Hour
 	// PollInterval is the time between two polls of a waiting machine.
 	PollInterval = 5 * time.Second
 	// ImageRequestLifetime is how long a copy of an image counts as waiting after its last request.
 	ImageRequestLifetime = 2 * time.Minute
-	// Bits is the number of random bits in a code.
-	Bits = 5 * wire.CodeLength
+	// CodeBits is the number of random bits in a code.
+	CodeBits = 5 * wire.CodeLength
 )
 
 // NewCode returns a new code in the form that wire.NormalizeCode returns.
@@ -94,11 +94,11 @@ func NewCode() string {
 	return string(b[:])
 }
 
-// Digest normalizes a code with wire.NormalizeCode. It returns the digest under which the store keeps the
+// DigestCode normalizes a code with wire.NormalizeCode. It returns the digest under which the store keeps the
 // code, and the normalized code. If the input cannot be a code, ok is false, and the digest matches no
 // code. The caller looks up this digest too, so that a malformed code is counted and answered like a
 // wrong one.
-func Digest(typed string) (d secret.Digest, normal string, ok bool) {
+func DigestCode(typed string) (d secret.Digest, normal string, ok bool) {
 	normal, ok = wire.NormalizeCode(typed)
 	if !ok {
 		return secret.FromString("no code: " + typed).Digest(), "", false
@@ -127,14 +127,14 @@ type Request struct {
 // Network is a keyed digest of a network prefix. Zero means unknown.
 type Network [16]byte
 
-// Waits reports whether the request has not expired yet.
-func (r *Request) Waits(now time.Time) bool { return now.Before(r.ExpiresAt) }
+// IsPending reports whether the request has not expired yet.
+func (r *Request) IsPending(now time.Time) bool { return now.Before(r.ExpiresAt) }
 
-// Report sanitizes a machine's description of itself for storage and display. It limits the length and
+// SanitizeReport sanitizes a machine's description of itself for storage and display. It limits the length and
 // removes control characters and network addresses (R14, R18).
-func Report(r wire.EnrollReport) wire.EnrollReport {
+func SanitizeReport(r wire.EnrollReport) wire.EnrollReport {
 	for _, s := range []*string{&r.Host, &r.Account, &r.OS, &r.Arch, &r.Version, &r.Scope, &r.ServiceManager} {
-		*s = machine.Word(*s)
+		*s = machine.SanitizeWord(*s)
 	}
 	if r.Scope != "user" && r.Scope != "system" {
 		r.Scope = ""
@@ -145,29 +145,29 @@ func Report(r wire.EnrollReport) wire.EnrollReport {
 	return r
 }
 
-// Guesses are the times at which one person entered wrong codes within the last
-// Window, oldest first.
-type Guesses []time.Time
+// WrongGuesses are the times at which one person entered wrong codes within the last
+// GuessWindow, oldest first.
+type WrongGuesses []time.Time
 
-// Blocked returns how long the person must wait before entering the next code. Zero means that
+// BlockedFor returns how long the person must wait before entering the next code. Zero means that
 // the person can enter it now.
-func (g Guesses) Blocked(now time.Time) time.Duration {
+func (g WrongGuesses) BlockedFor(now time.Time) time.Duration {
 	g = g.recent(now)
-	if len(g) < MaxWrong {
+	if len(g) < MaxWrongCodes {
 		return 0
 	}
-	return g[len(g)-MaxWrong].Add(Window).Sub(now)
+	return g[len(g)-MaxWrongCodes].Add(GuessWindow).Sub(now)
 }
 
-// Wrong returns a copy of g with one more wrong guess added.
-func (g Guesses) Wrong(now time.Time) Guesses {
+// Add returns a copy of g with one more wrong guess added.
+func (g WrongGuesses) Add(now time.Time) WrongGuesses {
 	return append(g.recent(now), now)
 }
 
-// recent drops guesses older than Window. It keeps guesses from the future, which
+// recent drops guesses older than GuessWindow. It keeps guesses from the future, which
 // exist after the clock was set back.
-func (g Guesses) recent(now time.Time) Guesses {
-	for len(g) > 0 && now.Sub(g[0]) >= Window {
+func (g WrongGuesses) recent(now time.Time) WrongGuesses {
+	for len(g) > 0 && now.Sub(g[0]) >= GuessWindow {
 		g = g[1:]
 	}
 	return g[:len(g):len(g)]

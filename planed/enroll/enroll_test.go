@@ -16,20 +16,20 @@ var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 	const claimed = 7.5e-8
 	for _, delay := range []time.Duration{0, time.Millisecond, 7 * time.Second, 179 * time.Second, time.Hour - time.Nanosecond} {
-		var g Guesses
+		var g WrongGuesses
 		var tried []time.Time
 		for now := start; now.Sub(start) < 24*time.Hour && len(tried) < 10000; {
-			if wait := g.Blocked(now); wait > 0 {
-				if wait > Window {
+			if wait := g.BlockedFor(now); wait > 0 {
+				if wait > GuessWindow {
 					t.Fatalf("a wait of %s", wait)
 				}
 				now = now.Add(wait)
 				continue
 			}
 
-			g = g.Wrong(now)
+			g = g.Add(now)
 			tried = append(tried, now)
-			if len(g) > MaxWrong {
+			if len(g) > MaxWrongCodes {
 				t.Fatalf("%d guesses are kept", len(g))
 			}
 			now = now.Add(delay)
@@ -46,8 +46,8 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 			most = max(most, n)
 		}
 
-		odds := float64(most) * MaxPending / math.Pow(2, Bits)
-		if most > MaxWrong || odds > claimed {
+		odds := float64(most) * MaxPending / math.Pow(2, CodeBits)
+		if most > MaxWrongCodes || odds > claimed {
 			t.Errorf("every %s: %d codes within an hour, odds %.2g", delay, most, odds)
 		}
 		t.Logf("every %s: at most %d codes within an hour, odds %.2g", delay, most, odds)
@@ -55,11 +55,11 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 }
 
 func TestClockSetBackKeepsWrongCodes(t *testing.T) {
-	var g Guesses
-	for range MaxWrong {
-		g = g.Wrong(start)
+	var g WrongGuesses
+	for range MaxWrongCodes {
+		g = g.Add(start)
 	}
-	if g.Blocked(start.Add(-10*time.Minute)) <= 0 {
+	if g.BlockedFor(start.Add(-10*time.Minute)) <= 0 {
 		t.Error("twenty wrong codes are forgotten")
 	}
 }
@@ -102,9 +102,9 @@ func TestNormalFormOfTypedCode(t *testing.T) {
 }
 
 func TestMalformedCodeMatchesNoCode(t *testing.T) {
-	a, _, ok := Digest("ABCD-EFGU")
-	b, normal, fine := Digest("abcdefgh")
-	c, _, _ := Digest("ABCD EFGH")
+	a, _, ok := DigestCode("ABCD-EFGU")
+	b, normal, fine := DigestCode("abcdefgh")
+	c, _, _ := DigestCode("ABCD EFGH")
 	if ok || !fine || normal != "ABCDEFGH" || a == b || b != c {
 		t.Fatalf("digests: got %v, %v, %v; want equal for equivalent codes and different for a malformed one", a, b, c)
 	}
@@ -135,7 +135,7 @@ func FuzzNormalCode(f *testing.F) {
 func FuzzReport(f *testing.F) {
 	f.Add("box\x1b[2J", "192.0.2.17", "systemd")
 	f.Fuzz(func(t *testing.T, host, account, manager string) {
-		r := Report(wire.EnrollReport{Host: host, Account: account, ServiceManager: manager, Scope: manager})
+		r := SanitizeReport(wire.EnrollReport{Host: host, Account: account, ServiceManager: manager, Scope: manager})
 		for _, s := range []string{r.Host, r.Account, r.ServiceManager, r.Scope} {
 			if len([]rune(s)) > 255 || strings.ContainsAny(s, "\x1b\x00\n") {
 				t.Errorf("reported text: got %q, want at most 255 characters and no control characters", s)

@@ -10,81 +10,81 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Waiting is a pending enrollment request, together with the state that a Table tracks for it.
-type Waiting struct {
+// PendingRequest is a pending enrollment request, together with the state that a Table tracks for it.
+type PendingRequest struct {
 	Request
 	Code       secret.Digest
 	LastPollAt time.Time // time of the last poll, or of the request if there was no poll yet
-	Looked     bool      // a person has viewed the request, so it must not be evicted
+	Viewed     bool      // a person has viewed the request, so it must not be evicted
 	Decided    bool      // the request was approved or denied, and the store is saving that decision
 }
 
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each
 // installation. A Table has no lock, so it must not be used by several goroutines at once.
 type Table struct {
-	polls, codes, installations map[secret.Digest]*Waiting // all requests, keyed by the digest of the poll secret, code or installation ID
+	byPoll, byCode, byInstallation map[secret.Digest]*PendingRequest // all requests, keyed by the digest of the poll secret, code or installation ID
 }
 
 // Add inserts a request, replacing any with the same installation ID or poll secret. If the table is full, Add
-// evicts other requests. It returns false if all of them are protected from eviction (see Waiting.Looked).
-func (t *Table) Add(w *Waiting) bool {
-	if t.polls == nil {
-		*t = Table{map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}}
+// evicts other requests. It returns false if all of them are protected from eviction (see PendingRequest.Viewed).
+func (t *Table) Add(w *PendingRequest) bool {
+	if t.byPoll == nil {
+		*t = Table{map[secret.Digest]*PendingRequest{}, map[secret.Digest]*PendingRequest{}, map[secret.Digest]*PendingRequest{}}
 	}
 
-	for _, old := range []*Waiting{t.installations[w.Installation], t.polls[w.Poll]} {
+	for _, old := range []*PendingRequest{t.byInstallation[w.Installation], t.byPoll[w.Poll]} {
 		if old != nil {
 			t.Remove(old)
 		}
 	}
 
-	if len(t.polls) >= MaxPending {
-		t.relieve(w.At)
+	if len(t.byPoll) >= MaxPending {
+		t.evict(w.At)
 	}
-	if len(t.polls) >= MaxPending {
+	if len(t.byPoll) >= MaxPending {
 		return false
 	}
 
-	t.polls[w.Poll], t.codes[w.Code], t.installations[w.Installation] = w, w, w
+	t.byPoll[w.Poll], t.byCode[w.Code], t.byInstallation[w.Installation] = w, w, w
 	return true
 }
 
 // Remove removes a request, if it is still in the table.
-func (t *Table) Remove(w *Waiting) {
-	if t.polls[w.Poll] == w {
-		delete(t.polls, w.Poll)
-		delete(t.codes, w.Code)
-		delete(t.installations, w.Installation)
+func (t *Table) Remove(w *PendingRequest) {
+	if t.byPoll[w.Poll] == w {
+		delete(t.byPoll, w.Poll)
+		delete(t.byCode, w.Code)
+		delete(t.byInstallation, w.Installation)
 	}
 }
 
-// Code returns the request with this code, or nil.
-func (t *Table) Code(d secret.Digest) *Waiting { return t.codes[d] }
+// ByCode returns the request with this code, or nil.
+func (t *Table) ByCode(d secret.Digest) *PendingRequest { return t.byCode[d] }
 
-// Poll returns the request with this poll secret, or nil.
-func (t *Table) Poll(d secret.Digest) *Waiting { return t.polls[d] }
+// ByPoll returns the request with this poll secret, or nil.
+func (t *Table) ByPoll(d secret.Digest) *PendingRequest { return t.byPoll[d] }
 
 // All returns all requests.
-func (t *Table) All() iter.Seq[*Waiting] { return maps.Values(t.polls) }
+func (t *Table) All() iter.Seq[*PendingRequest] { return maps.Values(t.byPoll) }
 
 // Expire removes the expired requests.
 func (t *Table) Expire(now time.Time) {
 	for w := range t.All() {
-		if !w.Waits(now) {
+		if !w.IsPending(now) {
 			t.Remove(w)
 		}
 	}
 }
 
-// relieve makes room for new requests. It first removes the expired ones. If that is not enough, it
+// evict makes room for new requests. It first removes the expired ones. If that is not enough, it
 // removes requests one by one until a sixteenth of the table is free. Each time, it takes the
 // network that has the most requests at that moment, and removes the request whose machine has been
-// silent for the longest time. relieve has to scan all requests, so it frees many slots at once in
+// silent for the longest time. evict has to scan all requests, so it frees many slots at once in
 // order to run rarely.
-func (t *Table) relieve(now time.Time) {
+func (t *Table) evict(now time.Time) {
 	t.Expire(now)
-	all := slices.SortedFunc(t.All(), func(a, b *Waiting) int { return b.LastPollAt.Compare(a.LastPollAt) })
-	rank := map[*Waiting]int{} // position of a request within its network: 1 for the most recently polled
+	all := slices.SortedFunc(t.All(), func(a, b *PendingRequest) int { return b.LastPollAt.Compare(a.LastPollAt) })
+	rank := map[*PendingRequest]int{} // position of a request within its network: 1 for the most recently polled
 
 	counts := map[Network]int{}
 	for _, w := range all {
@@ -92,12 +92,12 @@ func (t *Table) relieve(now time.Time) {
 		rank[w] = counts[w.From]
 	}
 
-	slices.SortStableFunc(all, func(a, b *Waiting) int { return cmp.Compare(rank[b], rank[a]) })
+	slices.SortStableFunc(all, func(a, b *PendingRequest) int { return cmp.Compare(rank[b], rank[a]) })
 	for _, w := range all {
-		if len(t.polls) <= Relieved {
+		if len(t.byPoll) <= PendingAfterEviction {
 			return
 		}
-		if !w.Looked {
+		if !w.Viewed {
 			t.Remove(w)
 		}
 	}

@@ -21,9 +21,9 @@ func (f *flooded) digest() (d secret.Digest) {
 	return d
 }
 
-func (f *flooded) add(from Network) *Waiting {
+func (f *flooded) add(from Network) *PendingRequest {
 	f.now = f.now.Add(time.Microsecond)
-	w := &Waiting{
+	w := &PendingRequest{
 		Request:    Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(RequestLifetime), From: from},
 		Code:       f.digest(),
 		LastPollAt: f.now,
@@ -34,7 +34,9 @@ func (f *flooded) add(from Network) *Waiting {
 	return w
 }
 
-func (f *flooded) has(w *Waiting) bool { return w != nil && f.Poll(w.Poll) == w && f.Code(w.Code) == w }
+func (f *flooded) has(w *PendingRequest) bool {
+	return w != nil && f.ByPoll(w.Poll) == w && f.ByCode(w.Code) == w
+}
 
 // Attackers fill the table from several networks. A request must stay in the table if it comes from a network without
 // attackers, if its machine keeps polling, or if a person has viewed it.
@@ -51,7 +53,7 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 
 		flood(MaxPending)
 		alone, near, looked := f.add(Network{2}), f.add(Network{1}), f.add(Network{1})
-		looked.Looked = true
+		looked.Viewed = true
 
 		share := (MaxPending - MaxPending/16) / networks // how many requests each network keeps
 		for range 3 {
@@ -59,14 +61,14 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 			near.LastPollAt = f.now // a poll
 		}
 
-		for name, w := range map[string]*Waiting{"the only one of its network": alone, "one that polls": near, "one that a person has looked at": looked} {
+		for name, w := range map[string]*PendingRequest{"the only one of its network": alone, "one that polls": near, "one that a person has looked at": looked} {
 			if !f.has(w) {
 				t.Errorf("a flood from %d networks removed %s", networks, name)
 			}
 		}
 
-		if n := len(f.polls); n > MaxPending || n != len(f.codes) || n != len(f.installations) {
-			t.Errorf("the table has %d, %d and %d requests", n, len(f.codes), len(f.installations))
+		if n := len(f.byPoll); n > MaxPending || n != len(f.byCode) || n != len(f.byInstallation) {
+			t.Errorf("the table has %d, %d and %d requests", n, len(f.byCode), len(f.byInstallation))
 		}
 	}
 }
@@ -74,7 +76,7 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 func TestTableIsFullOnlyIfPeopleLookedAtAllRequests(t *testing.T) {
 	f := flooded{now: start}
 	for range MaxPending {
-		f.add(Network{}).Looked = true
+		f.add(Network{}).Viewed = true
 	}
 	if f.add(Network{1}) != nil {
 		t.Error("a request was removed although a person has looked at it")

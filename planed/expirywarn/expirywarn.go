@@ -17,13 +17,13 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// notice is how long before the end a warning starts. It is at most a quarter of the whole lifetime, because ACME
+	// warningPeriod is how long before the end a warning starts. It is at most a quarter of the whole lifetime, because ACME
 	// clients renew when a third is left.
-	notice = 14 * day
-	// authorityNotice replaces notice for the root and the intermediate, whose renewal needs a key from a safe.
-	authorityNotice = 90 * day
-	// shortToken is the lifetime up to which a token is meant to run out, and causes no warning.
-	shortToken = 2 * day
+	warningPeriod = 14 * day
+	// caWarningPeriod replaces notice for the root and the intermediate, whose renewal needs a key from a safe.
+	caWarningPeriod = 90 * day
+	// shortTokenLifetime is the lifetime up to which a token is meant to run out, and causes no warning.
+	shortTokenLifetime = 2 * day
 )
 
 // Kinds lists all values of wire.Expiry.Kind.
@@ -36,9 +36,9 @@ type Watch struct {
 	Tokens       func(context.Context) ([]store.Token, error)
 }
 
-// Soon returns the certificates and tokens that need a warning, the earliest first. It lists the tokens that "by" may
+// Expiring returns the certificates and tokens that need a warning, the earliest first. It lists the tokens that "by" may
 // see. If the tokens cannot be read, it returns the certificates together with the error.
-func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.Expiry, error) {
+func (w *Watch) Expiring(ctx context.Context, by machine.Requester, now time.Time) ([]wire.Expiry, error) {
 	if w == nil {
 		return nil, nil
 	}
@@ -50,20 +50,20 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 		if c == nil {
 			continue
 		}
-		ahead := notice
+		ahead := warningPeriod
 		if kind == wire.ExpiryIntermediate || kind == wire.ExpiryRoot {
-			ahead = authorityNotice
+			ahead = caWarningPeriod
 		}
-		if ends(c.NotBefore, c.NotAfter, now, ahead) {
+		if isWarningDue(c.NotBefore, c.NotAfter, now, ahead) {
 			soon = append(soon, wire.Expiry{Kind: kind, ExpiresAt: wire.Time{Time: c.NotAfter}, Expired: now.After(c.NotAfter)})
 		}
 	}
 
 	tokens, err := w.Tokens(ctx)
 	for _, t := range tokens {
-		visible := by.Owner || t.Owner == by.Person
-		isLongLived := t.ExpiresAt.Sub(t.CreatedAt) > shortToken
-		if visible && isLongLived && now.Before(t.ExpiresAt) && ends(t.CreatedAt, t.ExpiresAt, now, notice) {
+		visible := by.IsOwner || t.Owner == by.Person
+		isLongLived := t.ExpiresAt.Sub(t.CreatedAt) > shortTokenLifetime
+		if visible && isLongLived && now.Before(t.ExpiresAt) && isWarningDue(t.CreatedAt, t.ExpiresAt, now, warningPeriod) {
 			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
 		}
 	}
@@ -72,18 +72,18 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 	return soon, err
 }
 
-// WarnsJob reports whether the job that uses a token needs a warning.
-func WarnsJob(t store.Token, now time.Time) bool {
-	return t.ExpiresAt.Sub(t.CreatedAt) > shortToken && t.ExpiresAt.Sub(now) <= wire.JobExpiryNotice
+// ShouldWarnJob reports whether the job that uses a token needs a warning.
+func ShouldWarnJob(t store.Token, now time.Time) bool {
+	return t.ExpiresAt.Sub(t.CreatedAt) > shortTokenLifetime && t.ExpiresAt.Sub(now) <= wire.JobExpiryNotice
 }
 
-// ends reports whether the time for a warning has come.
-func ends(from, until, now time.Time, ahead time.Duration) bool {
+// isWarningDue reports whether the time for a warning has come.
+func isWarningDue(from, until, now time.Time, ahead time.Duration) bool {
 	return now.After(until) || until.Sub(now) <= min(ahead, until.Sub(from)/4)
 }
 
-// Refused reports whether clients refuse the plane, because the certificate chain of its URL has expired.
-func (w *Watch) Refused(now time.Time) bool {
+// IsChainExpired reports whether clients refuse the plane, because the certificate chain of its URL has expired.
+func (w *Watch) IsChainExpired(now time.Time) bool {
 	if w == nil {
 		return false
 	}

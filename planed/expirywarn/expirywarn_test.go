@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func TestSoon(t *testing.T) {
+func TestExpiring(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	certificate := func(lifetime, left time.Duration) *x509.Certificate {
 		return &x509.Certificate{NotBefore: now.Add(left - lifetime), NotAfter: now.Add(left)}
@@ -36,7 +36,7 @@ func TestSoon(t *testing.T) {
 		},
 	}
 
-	soon, err := w.Soon(t.Context(), machine.By{Person: "dana"}, now)
+	soon, err := w.Expiring(t.Context(), machine.Requester{Person: "dana"}, now)
 	var got []string
 	for _, e := range soon {
 		got = append(got, e.Summary())
@@ -51,10 +51,10 @@ func TestSoon(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 
-	if all, _ := w.Soon(t.Context(), machine.By{Owner: true}, now); len(all) != len(want)+1 {
+	if all, _ := w.Expiring(t.Context(), machine.Requester{IsOwner: true}, now); len(all) != len(want)+1 {
 		t.Errorf("an owner sees %+v", all)
 	}
-	if w.Refused(now) || !w.Refused(now.Add(3*day)) {
+	if w.IsChainExpired(now) || !w.IsChainExpired(now.Add(3*day)) {
 		t.Error("only the certificate of the plane's URL decides whether clients refuse it")
 	}
 }

@@ -8,7 +8,7 @@
 // empty or malformed file is an error, both at the start and at a reload, and an unset value matches nothing
 // (R24, R26).
 //
-// Gate.Judge takes no lock and always compares both digests. Its duration therefore reveals neither
+// Gate.Verify takes no lock and always compares both digests. Its duration therefore reveals neither
 // whether a value was nearly correct nor which of the two matched.
 //
 // The package must not depend on HTTP or on a particular store.
@@ -37,8 +37,8 @@ import (
 const (
 	prefix  = "fg_"
 	maxFile = 4 << 10
-	// maxValue is the maximum length of a token in bytes, as in core/protocol/wire.
-	maxValue = 256
+	// maxTokenLen is the maximum length of a token in bytes, as in core/protocol/wire.
+	maxTokenLen = 256
 )
 
 // token is one version of the gate token.
@@ -47,15 +47,15 @@ type token struct {
 	value   secret.Text
 }
 
-func (t *token) holding() rotation.Holding {
-	return rotation.Holding{Version: t.version, Digest: t.value.Digest()}
+func (t *token) holding() rotation.VersionDigest {
+	return rotation.VersionDigest{Version: t.version, Digest: t.value.Digest()}
 }
 
-func (t *token) wire() wire.CredentialGate {
+func (t *token) toWire() wire.CredentialGate {
 	return wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}
 }
 
-func (t *token) line() []byte { return []byte(t.wire().FileContent()) }
+func (t *token) fileLine() []byte { return []byte(t.toWire().FileContent()) }
 
 // equal accepts nil tokens.
 func (t *token) equal(other *token) bool {
@@ -76,17 +76,17 @@ type File struct {
 	Version int64  `json:"version"`
 }
 
-// Make writes a new token to a new file. It never replaces a file.
-func Make(path string, version int64) error {
+// CreateFile writes a new token to a new file. It never replaces a file.
+func CreateFile(path string, version int64) error {
 	t := token{version, secret.New(prefix)}
-	err := durable.CreateFile(path, t.line(), 0o600)
+	err := durable.CreateFile(path, t.fileLine(), 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s already exists", path)
 	}
 	return err
 }
 
-func read(path string) (*token, error) {
+func readToken(path string) (*token, error) {
 	b, err := durable.ReadSecret(path, maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
@@ -109,7 +109,7 @@ var errEmpty = errors.New("run planed gate new FILE to create a token")
 // Files holds the tokens that were read from the gate token files.
 type Files struct {
 	primary, secondary *token
-	// needsCleanup is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
+	// needsCleanup is true if the files on disk need cleaning up. Either a crash in EraseAllExcept left the same token in both
 	// files, or this replica has not yet written the current tokens to disk.
 	needsCleanup bool
 }
@@ -118,7 +118,7 @@ func (f Files) tokens() []*token {
 	return slices.DeleteFunc([]*token{f.primary, f.secondary}, func(t *token) bool { return t == nil })
 }
 
-func (f Files) token(version int64) *token {
+func (f Files) byVersion(version int64) *token {
 	for _, t := range f.tokens() {
 		if t.version == version {
 			return t
@@ -127,7 +127,7 @@ func (f Files) token(version int64) *token {
 	return nil
 }
 
-func (f Files) same(other Files) bool {
+func (f Files) hasSameTokens(other Files) bool {
 	return f.primary.equal(other.primary) && f.secondary.equal(other.secondary)
 }
 
@@ -137,27 +137,27 @@ type Use struct {
 	Retiring bool  // the plane will soon refuse this version
 }
 
-// accepted holds the tokens that the gate accepts now. It never changes: Apply
+// acceptedTokens holds the tokens that the gate accepts now. It never changes: Apply
 // replaces it as a whole.
-type accepted struct {
-	digests  [2]secret.Digest
-	versions [2]int64
-	retiring int64
-	target   int64
-	value    *token // the token that machines should hold now; nil if no file contains it
+type acceptedTokens struct {
+	digests         [2]secret.Digest
+	versions        [2]int64
+	retiringVersion int64
+	targetVersion   int64
+	targetToken     *token // the token that machines should hold now; nil if no file contains it
 }
 
 // Gate checks the gate tokens that callers present to one running plane.
 type Gate struct {
-	primary, secondary string // paths
+	primaryPath, secondaryPath string // paths
 
 	mu     sync.Mutex
 	loaded Files
 
-	now        atomic.Pointer[accepted]
+	accepted   atomic.Pointer[acceptedTokens]
 	revertedAt atomic.Pointer[time.Time] // when the files last contained a retired token, or nil
-	// Refused counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
-	Refused Refusals
+	// Refusals counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
+	Refusals Refusals
 }
 
 // New returns a gate for these files. It refuses every token until Apply is called.
@@ -165,21 +165,21 @@ func New(primary, secondary string) *Gate {
 	if secondary == "" {
 		secondary = primary + ".secondary"
 	}
-	g := &Gate{primary: primary, secondary: secondary}
-	g.now.Store(&accepted{})
+	g := &Gate{primaryPath: primary, secondaryPath: secondary}
+	g.accepted.Store(&acceptedTokens{})
 	return g
 }
 
-// Read reads the files. A secondary file that is missing, empty or equal to the
+// ReadFiles reads the files. A secondary file that is missing, empty or equal to the
 // primary one is ignored.
-func (g *Gate) Read() (Files, error) {
+func (g *Gate) ReadFiles() (Files, error) {
 	var f Files
 	var err error
-	if f.primary, err = read(g.primary); err != nil {
+	if f.primary, err = readToken(g.primaryPath); err != nil {
 		return Files{}, err
 	}
 
-	f.secondary, err = read(g.secondary)
+	f.secondary, err = readToken(g.secondaryPath)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmpty):
 		f.secondary = nil
@@ -188,14 +188,14 @@ func (g *Gate) Read() (Files, error) {
 	case secret.Match(f.secondary.value.Digest(), f.primary.value.Digest()) >= 0:
 		f.secondary, f.needsCleanup = nil, true
 	case f.secondary.version == f.primary.version:
-		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primary, g.secondary, f.primary.version)
+		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primaryPath, g.secondaryPath, f.primary.version)
 	}
 
 	return f, nil
 }
 
 // Holdings returns the version and digest of the token in each file.
-func (f Files) Holdings() (primary rotation.Holding, secondary *rotation.Holding) {
+func (f Files) Holdings() (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
 	if f.secondary != nil {
 		h := f.secondary.holding()
 		secondary = &h
@@ -203,56 +203,56 @@ func (f Files) Holdings() (primary rotation.Holding, secondary *rotation.Holding
 	return f.primary.holding(), secondary
 }
 
-// Hold stores the tokens that Read returned. The next Apply decides which of them
+// SetLoaded stores the tokens that ReadFiles returned. The next Apply decides which of them
 // are accepted.
-func (g *Gate) Hold(f Files) {
+func (g *Gate) SetLoaded(f Files) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.loaded = f
 }
 
-func (g *Gate) files() Files {
+func (g *Gate) loadedFiles() Files {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.loaded
 }
 
-// revertedFor is how long a reverted file is reported. The plane repairs the file, but configuration management is
+// revertWarningWindow is how long a reverted file is reported. The plane repairs the file, but configuration management is
 // likely to revert it again.
-const revertedFor = 24 * time.Hour
+const revertWarningWindow = 24 * time.Hour
 
-// Reverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
-func (g *Gate) Reverted() bool {
+// RecentlyReverted reports whether a retired token was recently written to the files. A reload with correct files resets it.
+func (g *Gate) RecentlyReverted() bool {
 	at := g.revertedAt.Load()
-	return at != nil && time.Since(*at) < revertedFor
+	return at != nil && time.Since(*at) < revertWarningWindow
 }
 
 // Apply updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
 // file and the rotation state s allows its version.
 func (g *Gate) Apply(s rotation.State) (versions []int64) {
-	a := &accepted{retiring: s.Retiring(), target: s.Target()}
-	for _, t := range g.files().tokens() {
+	a := &acceptedTokens{retiringVersion: s.RetiringVersion(), targetVersion: s.TargetVersion()}
+	for _, t := range g.loadedFiles().tokens() {
 		h := t.holding()
 		if !s.Accepts(h.Version, h.Digest) {
 			continue
 		}
 		a.digests[len(versions)], a.versions[len(versions)] = h.Digest, h.Version
 		versions = append(versions, h.Version)
-		if h.Version == a.target {
-			a.value = t
+		if h.Version == a.targetVersion {
+			a.targetToken = t
 		}
 	}
 
-	g.now.Store(a)
+	g.accepted.Store(a)
 	return versions
 }
 
-// Judge checks the gate token that a caller presented. It returns the token's version and whether it is
+// Verify checks the gate token that a caller presented. It returns the token's version and whether it is
 // accepted.
-func (g *Gate) Judge(presented string) (Use, bool) {
-	a := g.now.Load()
+func (g *Gate) Verify(presented string) (Use, bool) {
+	a := g.accepted.Load()
 	// Copy the value to the stack, because converting the string would allocate.
-	var b [maxValue]byte
+	var b [maxTokenLen]byte
 	if len(presented) > len(b) {
 		return Use{}, false
 	}
@@ -263,66 +263,66 @@ func (g *Gate) Judge(presented string) (Use, bool) {
 	}
 
 	v := a.versions[i]
-	return Use{v, v == a.retiring}, true
+	return Use{v, v == a.retiringVersion}, true
 }
 
-// Want returns the token version that a machine should fetch, given the version that it has. ok is false if the
+// VersionToFetch returns the token version that a machine should fetch, given the version that it has. ok is false if the
 // machine is up to date, or if the target version is missing from the token files.
-func (g *Gate) Want(has int64) (version int64, ok bool) {
-	a := g.now.Load()
-	return a.target, a.value != nil && a.target != has
+func (g *Gate) VersionToFetch(has int64) (version int64, ok bool) {
+	a := g.accepted.Load()
+	return a.targetVersion, a.targetToken != nil && a.targetVersion != has
 }
 
-// Value returns the token that machines should use. ok is false if that token is missing from the token files.
-func (g *Gate) Value() (v wire.CredentialGate, ok bool) {
-	a := g.now.Load()
-	if a.value == nil {
+// TargetToken returns the token that machines should use. ok is false if that token is missing from the token files.
+func (g *Gate) TargetToken() (v wire.CredentialGate, ok bool) {
+	a := g.accepted.Load()
+	if a.targetToken == nil {
 		return v, false
 	}
-	return a.value.wire(), true
+	return a.targetToken.toWire(), true
 }
 
-// Erase removes all versions except the given one from the files.
-func (g *Gate) Erase(keep int64) error {
-	only := Files{primary: g.files().token(keep)}
+// EraseAllExcept removes all versions except the given one from the files.
+func (g *Gate) EraseAllExcept(keep int64) error {
+	only := Files{primary: g.loadedFiles().byVersion(keep)}
 	if only.primary == nil {
 		return fmt.Errorf("gate token version %d not found on the plane", keep)
 	}
-	if err := g.write(only); err != nil {
+	if err := g.writeFiles(only); err != nil {
 		return err
 	}
-	g.Hold(only)
+	g.SetLoaded(only)
 	return nil
 }
 
-// write updates the token files that differ from f. After a crash between the two files, the secondary one is
+// writeFiles updates the token files that differ from f. After a crash between the two files, the secondary one is
 // outdated, or equals the primary one and is ignored.
-func (g *Gate) write(f Files) error {
-	if err := writeToken(g.primary, f.primary); err != nil {
+func (g *Gate) writeFiles(f Files) error {
+	if err := writeToken(g.primaryPath, f.primary); err != nil {
 		return err
 	}
 	if f.secondary != nil {
-		return writeToken(g.secondary, f.secondary)
+		return writeToken(g.secondaryPath, f.secondary)
 	}
 	// A crash may have left a temporary copy of either file.
-	if err := errors.Join(durable.Remove(g.secondary), durable.RemoveTempFilesOf(g.secondary), durable.RemoveTempFilesOf(g.primary)); err != nil {
+	if err := errors.Join(durable.Remove(g.secondaryPath), durable.RemoveTempFilesOf(g.secondaryPath), durable.RemoveTempFilesOf(g.primaryPath)); err != nil {
 		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
 	}
 	return nil
 }
 
 func writeToken(path string, t *token) error {
-	if found, err := read(path); err == nil && found.equal(t) {
+	if found, err := readToken(path); err == nil && found.equal(t) {
 		return nil
 	}
-	if err := durable.WriteFile(path, t.line(), 0o600); err != nil {
+	if err := durable.WriteFile(path, t.fileLine(), 0o600); err != nil {
 		return fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
 	}
 	return nil
 }
 
-// Only reports whether the files contain exactly one token, and that token has the given version.
-func (g *Gate) Only(version int64) bool {
+// HoldsOnly reports whether the files contain exactly one token, and that token has the given version.
+func (g *Gate) HoldsOnly(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	h := g.loaded

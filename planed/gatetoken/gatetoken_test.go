@@ -63,7 +63,7 @@ func TestUnusableGateFileIsAnError(t *testing.T) { // R24, R26
 				write(t, s, test.secondary)
 			}
 
-			_, err := New(p, "").Read()
+			_, err := New(p, "").ReadFiles()
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Fatalf("the error is %v", err)
 			}
@@ -81,7 +81,7 @@ func TestGateFileMustBePrivate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := New(p, "").Read(); err == nil || !strings.Contains(err.Error(), "0644") {
+	if _, err := New(p, "").ReadFiles(); err == nil || !strings.Contains(err.Error(), "0644") {
 		t.Fatalf("the error is %v", err)
 	}
 	if err := os.Rename(p, p+".real"); err != nil {
@@ -94,7 +94,7 @@ func TestGateFileMustBePrivate(t *testing.T) {
 	if err := os.Symlink(p+".real", p); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := New(p, "").Read(); err != nil {
+	if _, err := New(p, "").ReadFiles(); err != nil {
 		t.Fatal("a symbolic link to a private file was refused:", err)
 	}
 }
@@ -114,7 +114,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 				write(t, s, content)
 			}
 
-			f, err := New(p, s).Read()
+			f, err := New(p, s).ReadFiles()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -127,8 +127,8 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 	}
 }
 
-func holding(version int64, value string) rotation.Holding {
-	return rotation.Holding{Version: version, Digest: secret.FromString(value).Digest()}
+func holding(version int64, value string) rotation.VersionDigest {
+	return rotation.VersionDigest{Version: version, Digest: secret.FromString(value).Digest()}
 }
 
 // loaded returns a gate with two tokens.
@@ -138,11 +138,11 @@ func loaded(t *testing.T) (*Gate, string, string) {
 	write(t, p, line("1", oldValue))
 	write(t, s, line("2", newValue))
 	g := New(p, s)
-	f, err := g.Read()
+	f, err := g.ReadFiles()
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.Hold(f)
+	g.SetLoaded(f)
 	return g, p, s
 }
 
@@ -155,14 +155,14 @@ func rolling(t *testing.T) rotation.State {
 		t.Fatal(err)
 	}
 
-	if _, err := s.Start(rotation.Begin{By: "person:dana"}, now); err != nil {
+	if _, err := s.Start(rotation.StartRequest{By: "person:dana"}, now); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Made(holding(2, newValue)); err != nil {
+	if err := s.RecordNewValue(holding(2, newValue)); err != nil {
 		t.Fatal(err)
 	}
 
-	s.Advance(rotation.Facts{Ready: true}, now)
+	s.Advance(rotation.Facts{ReplicasReady: true}, now)
 	return s
 }
 
@@ -170,7 +170,7 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 	g, _, _ := loaded(t)
 	judge := func(value string, version int64, retiring bool) {
 		t.Helper()
-		use, ok := g.Judge(value)
+		use, ok := g.Verify(value)
 		if ok != (version != 0) || use.Version != version || use.Retiring != retiring {
 			t.Errorf("judged as %+v, %v", use, ok)
 		}
@@ -185,10 +185,10 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 		judge(wrong, 0, false)
 	}
 
-	if _, ok := g.Want(2); ok {
+	if _, ok := g.VersionToFetch(2); ok {
 		t.Error("a machine with the target version should fetch nothing")
 	}
-	if v, ok := g.Want(1); !ok || v != 2 {
+	if v, ok := g.VersionToFetch(1); !ok || v != 2 {
 		t.Errorf("version %d is wanted", v)
 	}
 
@@ -205,18 +205,18 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 	s := rolling(t)
 	write(t, p, line("1", secret.New(prefix).Reveal()))
 
-	f, err := g.Read()
+	f, err := g.ReadFiles()
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	primary, secondary := f.Holdings()
 	var retired *rotation.RetiredError
-	if _, err := s.Adopt(primary, secondary, time.Now()); !errors.As(err, &retired) || !retired.Other {
+	if _, err := s.Adopt(primary, secondary, time.Now()); !errors.As(err, &retired) || !retired.Reused {
 		t.Fatalf("adopted: %v", err)
 	}
 
-	g.Hold(f)
+	g.SetLoaded(f)
 	if got := g.Apply(s); len(got) != 1 || got[0] != 2 {
 		t.Fatalf("accepted: %v", got)
 	}
@@ -226,14 +226,14 @@ func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 	p, s := paths(t)
 	write(t, p, line("1", oldValue))
 	g := SharedSetting{Gate: New(p, ""), Pool: FilePool(p + ".pool")}
-	first, err := g.Make(2)
+	first, err := g.PrepareVersion(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	// After a crash, another process finds the same value.
 	other := SharedSetting{Gate: New(p, s), Pool: g.Pool}
-	again, err := other.Make(2)
+	again, err := other.PrepareVersion(2)
 	if err != nil || again != first {
 		t.Fatalf("%+v after %+v: %v", again, first, err)
 	}
@@ -255,13 +255,13 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 		}()
 
 		for range 2 { // Erase runs again after a crash
-			if err := g.Erase(keep); err != nil {
+			if err := g.EraseAllExcept(keep); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		tok, err := read(p)
-		if err != nil || tok.version != keep || !g.Only(keep) {
+		tok, err := readToken(p)
+		if err != nil || tok.version != keep || !g.HoldsOnly(keep) {
 			t.Fatalf("read(p): got tok %+v, error %v; want only the kept version", tok, err)
 		}
 
@@ -286,8 +286,8 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 		"none refused":     {nil, nil, false},
 		"nothing answered": {nil, errors.New("no answer"), false},
 	} {
-		m := SharedSetting{Gate: g, Present: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
-		if err := m.Prove(t.Context(), 1); (err == nil) != test.good {
+		m := SharedSetting{Gate: g, SelfTest: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
+		if err := m.VerifyRefused(t.Context(), 1); (err == nil) != test.good {
 			t.Errorf("%s: Prove(1): got %v, want an error only during an outage", name, err)
 		}
 	}
@@ -296,7 +296,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 func TestRefusalCountRestartsAfterPause(t *testing.T) { // R22
 	var r Refusals
 	at := time.Unix(1000, 0)
-	if n, since := r.Now(at, time.Minute); n != 0 || !since.IsZero() {
+	if n, since := r.Recent(at, time.Minute); n != 0 || !since.IsZero() {
 		t.Fatalf("refusals: got %v, since %v; want none", n, since)
 	}
 
@@ -304,15 +304,15 @@ func TestRefusalCountRestartsAfterPause(t *testing.T) { // R22
 		r.Add(at.Add(time.Duration(i)*time.Second), time.Minute)
 	}
 
-	if n, since := r.Now(at.Add(time.Minute), time.Minute); n != 3 || !since.Equal(at) {
+	if n, since := r.Recent(at.Add(time.Minute), time.Minute); n != 3 || !since.Equal(at) {
 		t.Fatalf("refusals: got %v, since %v; want 3 since the first", n, since)
 	}
-	if n, _ := r.Now(at.Add(time.Hour), time.Minute); n != 0 {
+	if n, _ := r.Recent(at.Add(time.Hour), time.Minute); n != 0 {
 		t.Fatal("the count never restarts")
 	}
 
 	r.Add(at.Add(time.Hour), time.Minute)
-	if n, since := r.Now(at.Add(time.Hour), time.Minute); n != 1 || !since.Equal(at.Add(time.Hour)) {
+	if n, since := r.Recent(at.Add(time.Hour), time.Minute); n != 1 || !since.Equal(at.Add(time.Hour)) {
 		t.Fatalf("refusals: got %v, since %v; want 1 since the pause", n, since)
 	}
 }
@@ -328,7 +328,7 @@ func FuzzFile(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		tok, err := read(p)
+		tok, err := readToken(p)
 		if err != nil {
 			return
 		}
@@ -337,11 +337,11 @@ func FuzzFile(f *testing.F) {
 		}
 
 		again := filepath.Join(t.TempDir(), "gate")
-		if err := os.WriteFile(again, tok.line(), 0o600); err != nil {
+		if err := os.WriteFile(again, tok.fileLine(), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
-		if back, err := read(again); err != nil || back.holding() != tok.holding() {
+		if back, err := readToken(again); err != nil || back.holding() != tok.holding() {
 			t.Fatalf("%q does not come back: %v", content, err)
 		}
 	})
@@ -349,11 +349,11 @@ func FuzzFile(f *testing.F) {
 
 func BenchmarkJudge(b *testing.B) {
 	g := New("a", "b")
-	g.Hold(Files{primary: &token{1, secret.FromString(oldValue)}, secondary: &token{2, secret.FromString(newValue)}})
-	g.Apply(rotation.State{Version: 2, Digest: secret.FromString(newValue).Digest(), Second: 1, SecondDigest: secret.FromString(oldValue).Digest()})
+	g.SetLoaded(Files{primary: &token{1, secret.FromString(oldValue)}, secondary: &token{2, secret.FromString(newValue)}})
+	g.Apply(rotation.State{Version: 2, Digest: secret.FromString(newValue).Digest(), SecondaryVersion: 1, SecondaryDigest: secret.FromString(oldValue).Digest()})
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, ok := g.Judge(oldValue); !ok {
+		if _, ok := g.Verify(oldValue); !ok {
 			b.Fatal("refused")
 		}
 	}
@@ -365,12 +365,12 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 		v[version] = &token{version, secret.New(prefix)}
 	}
 
-	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), High: 2}
-	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), Second: 3, SecondDigest: v[3].value.Digest(), High: 3}
-	swapped := rotation.State{Version: 3, Digest: manual.SecondDigest, Second: 2, SecondDigest: manual.Digest, High: 3}
+	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), HighestVersion: 2}
+	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), SecondaryVersion: 3, SecondaryDigest: v[3].value.Digest(), HighestVersion: 3}
+	swapped := rotation.State{Version: 3, Digest: manual.SecondaryDigest, SecondaryVersion: 2, SecondaryDigest: manual.Digest, HighestVersion: 3}
 	running := idle
-	running.High = 3
-	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondDigest, Step: "roll"}
+	running.HighestVersion = 3
+	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondaryDigest, Step: "roll"}
 
 	for name, test := range map[string]struct {
 		state       rotation.State
@@ -398,8 +398,8 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 		for _, version := range test.pool {
 			pool = append(pool, v[version])
 		}
-		got := choose(test.state, Files{primary: v[test.found[0]], secondary: v[test.found[1]]}, pool, test.edited)
-		if !got.same(Files{primary: v[test.want[0]], secondary: v[test.want[1]]}) {
+		got := tokensToAdopt(test.state, Files{primary: v[test.found[0]], secondary: v[test.found[1]]}, pool, test.edited)
+		if !got.hasSameTokens(Files{primary: v[test.want[0]], secondary: v[test.want[1]]}) {
 			t.Errorf("%s: got %v and %v, want versions %v", name, got.primary, got.secondary, test.want)
 		}
 	}
@@ -413,7 +413,7 @@ func FuzzPoolFile(f *testing.F) {
 		write(t, path, content[:min(len(content), maxPoolFile/2)])
 		inUse := &token{1, secret.FromString(newValue)}
 		for _, add := range [][]*token{{inUse}, nil} {
-			pool, err := FilePool(path).exchange(t.Context(), rotation.State{}, add)
+			pool, err := FilePool(path).addAndPrune(t.Context(), rotation.State{}, add)
 			if err != nil || !slices.ContainsFunc(pool, inUse.equal) {
 				t.Fatalf("the pool lost the token in use: %v", err)
 			}

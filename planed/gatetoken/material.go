@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// Material implements rotation.SharedSetting and rotation.Follower for a Gate.
+// SharedSetting implements rotation.SharedSetting and rotation.Follower for a Gate.
 //
 // Invariant: the plane never loses a token that the rotation state accepts, whatever happens to the token files.
 // A token is in the pool before its digest is in the state, and stays there until it is retired.
@@ -28,10 +28,10 @@ type SharedSetting struct {
 	Store rotation.Store
 	Pool  Pool
 	Log   hclog.Logger
-	// Replica means that other processes may have changed the state while this one was stopped.
-	Replica bool
-	// Present sends a test request with the given token to the plane and reports whether the gate refused it.
-	Present func(ctx context.Context, value string) (refused bool, err error)
+	// IsReplica means that other processes may have changed the state while this one was stopped.
+	IsReplica bool
+	// SelfTest sends a test request with the given token to the plane and reports whether the gate refused it.
+	SelfTest func(ctx context.Context, value string) (refused bool, err error)
 }
 
 var _ rotation.SharedSetting = SharedSetting{}
@@ -39,30 +39,30 @@ var _ rotation.SharedSetting = SharedSetting{}
 // isRetired reports whether the state has used up t's version, and has no further need for t.
 func isRetired(s rotation.State, t *token) bool {
 	unrecorded := s.Running() && s.Run.To == t.version && s.Run.ToDigest.IsZero()
-	return t.version <= s.High && !unrecorded && !slices.Contains(s.Kept(), t.holding())
+	return t.version <= s.HighestVersion && !unrecorded && !slices.Contains(s.ValuesToKeep(), t.holding())
 }
 
 // hasRetired reports whether the files contain a token that an earlier rotation retired.
 func (f Files) hasRetired(s rotation.State) bool {
 	return slices.ContainsFunc(f.tokens(), func(t *token) bool {
-		narrowing := s.Running() && t.version == s.Retiring()
+		narrowing := s.Running() && t.version == s.RetiringVersion()
 		return isRetired(s, t) && !narrowing
 	})
 }
 
 // undoesSwap reports whether the files contain only the old token, although machines are already being given the new one.
 func (f Files) undoesSwap(s rotation.State) bool {
-	return f.secondary == nil && f.primary.version == s.Second && s.Second < s.Version
+	return f.secondary == nil && f.primary.version == s.SecondaryVersion && s.SecondaryVersion < s.Version
 }
 
-// ahead reports whether the files contain a version newer than any that the rotation state has seen.
-func (f Files) ahead(s rotation.State) bool {
-	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.High })
+// isAheadOf reports whether the files contain a version newer than any that the rotation state has seen.
+func (f Files) isAheadOf(s rotation.State) bool {
+	return slices.ContainsFunc(f.tokens(), func(t *token) bool { return t.version > s.HighestVersion })
 }
 
-// arrange picks the primary and secondary token for state s. ok is false if an accepted token is missing.
-func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
-	for _, h := range s.Kept() {
+// pickTokens picks the primary and secondary token for state s. ok is false if an accepted token is missing.
+func pickTokens(s rotation.State, tokens []*token) (f Files, ok bool) {
+	for _, h := range s.ValuesToKeep() {
 		i := slices.IndexFunc(tokens, func(t *token) bool { return t.holding() == h })
 		switch {
 		case i < 0 && s.Accepts(h.Version, h.Digest):
@@ -78,22 +78,22 @@ func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
 	return f, f.primary != nil
 }
 
-// choose returns the tokens that the state should adopt at a start or reload. The result is empty if all are retired.
-func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
+// tokensToAdopt returns the tokens that the state should adopt at a start or reload. The result is empty if all are retired.
+func tokensToAdopt(s rotation.State, found Files, pool []*token, edited bool) Files {
 	usable := found
 	if found.secondary != nil && isRetired(s, found.secondary) {
 		usable.secondary = nil
 	}
 
-	current, complete := arrange(s, pool)
+	current, complete := pickTokens(s, pool)
 	switch {
-	case found.primary.version > s.High:
+	case found.primary.version > s.HighestVersion:
 		return usable
 	case s.Running(), isRetired(s, found.primary): // the files cannot decide
 	case !complete:
 		return usable
 	case found.undoesSwap(s):
-	case usable.same(found) && (edited || found.ahead(s)):
+	case usable.hasSameTokens(found) && (edited || found.isAheadOf(s)):
 		return found
 	}
 
@@ -109,9 +109,9 @@ func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
 }
 
 // Load implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
-func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+func (m SharedSetting) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	ctx := context.Background()
-	found, err := m.Read()
+	found, err := m.ReadFiles()
 	if err != nil {
 		return primary, nil, nil, err
 	}
@@ -121,122 +121,122 @@ func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Hol
 		return primary, nil, nil, err
 	}
 
-	held := m.files()
-	pool, err := m.Pool.exchange(ctx, s, append(held.tokens(), found.tokens()...))
+	held := m.loadedFiles()
+	pool, err := m.Pool.addAndPrune(ctx, s, append(held.tokens(), found.tokens()...))
 	if err != nil {
 		return primary, nil, nil, err
 	}
 
-	edited := m.edited(s, found, held)
-	use := choose(s, found, pool, edited)
+	edited := m.wasEditedExternally(s, found, held)
+	use := tokensToAdopt(s, found, pool, edited)
 	if use.primary == nil {
 		return primary, nil, nil, fmt.Errorf(
 			"version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
-			found.primary.version, m.primary, s.High+1)
+			found.primary.version, m.primaryPath, s.HighestVersion+1)
 	}
 
 	m.revertedAt.Store(nil)
 	if edited && (found.hasRetired(s) || found.undoesSwap(s)) {
-		m.noteReverted(s, found)
-	} else if !use.same(found) {
+		m.recordReverted(s, found)
+	} else if !use.hasSameTokens(found) {
 		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
-			"found", found.primary.version, "current", s.Target())
+			"found", found.primary.version, "current", s.TargetVersion())
 	}
 
 	primary, secondary = use.Holdings()
-	return primary, secondary, func() { m.Hold(found) }, nil
+	return primary, secondary, func() { m.SetLoaded(found) }, nil
 }
 
-// edited reports whether someone other than the plane changed the files since it held their tokens.
-func (m SharedSetting) edited(s rotation.State, found, held Files) bool {
+// wasEditedExternally reports whether someone other than the plane changed the files since it held their tokens.
+func (m SharedSetting) wasEditedExternally(s rotation.State, found, held Files) bool {
 	switch {
 	case held.primary == nil: // the process is starting
-		return !m.Replica
-	case found.same(held):
+		return !m.IsReplica
+	case found.hasSameTokens(held):
 		return false
 	case held.needsCleanup: // the plane could not write the files, so only the end of a manual rotation counts
-		return found.secondary == nil && found.primary.version == max(s.Version, s.Second)
+		return found.secondary == nil && found.primary.version == max(s.Version, s.SecondaryVersion)
 	}
 	return true
 }
 
-func (m SharedSetting) noteReverted(s rotation.State, found Files) {
-	if !m.Reverted() {
+func (m SharedSetting) recordReverted(s rotation.State, found Files) {
+	if !m.RecentlyReverted() {
 		message := "the gate token file was reverted to a retired version; keeping the current token"
 		if found.primary != nil && found.primary.version == s.Version && isRetired(s, found.primary) {
 			message = "the gate token file has a new value under the current version; keeping the current token until the version is raised"
 		}
-		m.Log.Warn(message, "file", m.primary, "found", found.primary.version, "current", s.Target(), "next_free_version", s.High+1)
+		m.Log.Warn(message, "file", m.primaryPath, "found", found.primary.version, "current", s.TargetVersion(), "next_free_version", s.HighestVersion+1)
 	}
 	m.revertedAt.Store(new(time.Now()))
 }
 
-// Make implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
+// PrepareVersion implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
 // choose the token that reached the pool first.
-func (m SharedSetting) Make(version int64) (rotation.Holding, error) {
-	found, err := m.Read()
+func (m SharedSetting) PrepareVersion(version int64) (rotation.VersionDigest, error) {
+	found, err := m.ReadFiles()
 	if err != nil {
-		return rotation.Holding{}, err
+		return rotation.VersionDigest{}, err
 	}
 
-	made, err := m.Pool.offer(context.Background(), cmp.Or(found.token(version), &token{version, secret.New(prefix)}))
+	made, err := m.Pool.addIfAbsent(context.Background(), cmp.Or(found.byVersion(version), &token{version, secret.New(prefix)}))
 	if err != nil {
-		return rotation.Holding{}, err
+		return rotation.VersionDigest{}, err
 	}
 
 	// Write the file now, so that a read-only directory stops the rotation while it can still be aborted.
-	if found.token(version) == nil && cmp.Or(found.secondary, made).version <= version {
-		err = writeToken(m.secondary, made)
+	if found.byVersion(version) == nil && cmp.Or(found.secondary, made).version <= version {
+		err = writeToken(m.secondaryPath, made)
 	}
 
 	return made.holding(), err
 }
 
 // Follow implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
-// The write error surfaces later, when Erase runs.
+// The write error surfaces later, when EraseAllExcept runs.
 func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
-	held := m.files()
-	pool, err := m.Pool.exchange(ctx, s, held.tokens())
+	held := m.loadedFiles()
+	pool, err := m.Pool.addAndPrune(ctx, s, held.tokens())
 	if err != nil {
 		return err
 	}
 
-	want, ok := arrange(s, pool)
+	want, ok := pickTokens(s, pool)
 	if !ok {
 		return errors.New("no replica has shared the current gate token")
 	}
 
-	found, _ := m.Read() // unreadable files count as empty
-	reverted := !held.needsCleanup && !found.same(held) && found.hasRetired(s)
+	found, _ := m.ReadFiles() // unreadable files count as empty
+	reverted := !held.needsCleanup && !found.hasSameTokens(held) && found.hasRetired(s)
 	if reverted {
-		m.noteReverted(s, found)
-	} else if want.same(held) {
+		m.recordReverted(s, found)
+	} else if want.hasSameTokens(held) {
 		return nil
 	}
 
-	if found.ahead(s) {
+	if found.isAheadOf(s) {
 		want.needsCleanup = true // an operator has added a new token, but has not reloaded the plane yet
-	} else if err := m.write(want); err != nil {
+	} else if err := m.writeFiles(want); err != nil {
 		m.Log.Error("cannot write the gate token", "error", err.Error())
 		want.needsCleanup = true
 	}
 
-	m.Hold(want)
+	m.SetLoaded(want)
 	return nil
 }
 
-// Prove verifies that the plane rejects a retired token by sending a test request with it. A token that has
+// VerifyRefused verifies that the plane rejects a retired token by sending a test request with it. A token that has
 // already been erased needs no test, because the plane accepts only tokens that it holds.
-func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
-	t := m.files().token(retired)
+func (m SharedSetting) VerifyRefused(ctx context.Context, retired int64) error {
+	t := m.loadedFiles().byVersion(retired)
 	if t == nil {
 		return nil
 	}
 
 	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
 	// token would pass this test.
-	if good, ok := m.Value(); ok {
-		refused, err := m.Present(ctx, good.Value)
+	if good, ok := m.TargetToken(); ok {
+		refused, err := m.SelfTest(ctx, good.Value)
 		if err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
 		}
 	}
 
-	refused, err := m.Present(ctx, t.value.Reveal())
+	refused, err := m.SelfTest(ctx, t.value.Reveal())
 	if err != nil {
 		return err
 	}

@@ -52,14 +52,14 @@ func FilePool(path string) Pool {
 	}
 }
 
-// exchange adds tokens to the pool, removes the retired ones, and returns the pool. The state may be stale, because
+// addAndPrune adds tokens to the pool, removes the retired ones, and returns the pool. The state may be stale, because
 // a retired version never becomes valid again.
-func (p Pool) exchange(ctx context.Context, s rotation.State, add []*token) (pool []*token, err error) {
+func (p Pool) addAndPrune(ctx context.Context, s rotation.State, add []*token) (pool []*token, err error) {
 	values, err := p(ctx, func(values *[]wire.CredentialGate) bool {
 		before := slices.Clone(*values)
 		for _, t := range add {
-			if !slices.Contains(*values, t.wire()) {
-				*values = append(*values, t.wire())
+			if !slices.Contains(*values, t.toWire()) {
+				*values = append(*values, t.toWire())
 			}
 		}
 		*values = slices.DeleteFunc(*values, func(v wire.CredentialGate) bool { return isRetired(s, tokenOf(v)) })
@@ -73,15 +73,15 @@ func (p Pool) exchange(ctx context.Context, s rotation.State, add []*token) (poo
 	return pool, err
 }
 
-// offer adds t to the pool unless the pool already contains its version. It returns the pool's token.
-func (p Pool) offer(ctx context.Context, t *token) (chosen *token, err error) {
+// addIfAbsent adds t to the pool unless the pool already contains its version. It returns the pool's token.
+func (p Pool) addIfAbsent(ctx context.Context, t *token) (chosen *token, err error) {
 	_, err = p(ctx, func(values *[]wire.CredentialGate) bool {
 		if i := slices.IndexFunc(*values, func(v wire.CredentialGate) bool { return v.Version == t.version }); i >= 0 {
 			chosen = tokenOf((*values)[i])
 			return false
 		}
 		chosen = t
-		*values = append(*values, t.wire())
+		*values = append(*values, t.toWire())
 		return true
 	})
 	return chosen, err

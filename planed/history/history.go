@@ -1,6 +1,6 @@
 // Package history decides what the plane remembers of absences, health and versions, and of its own outages.
 //
-// The invariants: only a change writes. A Log has at most Limit entries, and at most one open period of each kind. Recording
+// The invariants: only a change writes. A Log has at most MaxEntries entries, and at most one open period of each kind. Recording
 // the same absence or outage again changes nothing, so a restart or a new leader repeats no event.
 //
 // The audit log does not fit, because its hash chain cannot drop the entries of one machine.
@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// Limit is the number of entries that a Log keeps.
-	Limit     = 300
-	maxDetail = 160
+	// MaxEntries is the number of entries that a Log keeps.
+	MaxEntries = 300
+	maxDetail  = 160
 )
 
 // Log is the stored history of one machine, or of the plane. Its times are Unix seconds.
 type Log struct {
 	Began   int64   `json:"began,omitempty"`   // for the plane: when it began to record
-	Dropped int64   `json:"dropped,omitempty"` // the latest end of an entry that Limit has removed
+	Dropped int64   `json:"dropped,omitempty"` // the latest end of an entry that MaxEntries has removed
 	Entries []Entry `json:"entries"`
 }
 
@@ -44,7 +44,7 @@ type Entry struct {
 func (l *Log) add(e Entry) {
 	e.Detail = printable.Truncate(e.Detail, maxDetail)
 	l.Entries = append(l.Entries, e)
-	if len(l.Entries) <= Limit {
+	if len(l.Entries) <= MaxEntries {
 		return
 	}
 
@@ -60,64 +60,64 @@ func (l *Log) add(e Entry) {
 	l.Entries = slices.Delete(l.Entries, i, i+1)
 }
 
-// open returns the open period of a kind, or nil.
-func (l *Log) open(kind string) *Entry {
+// openPeriod returns the open period of a kind, or nil.
+func (l *Log) openPeriod(kind string) *Entry {
 	if i := slices.IndexFunc(l.Entries, func(e Entry) bool { return e.Open && e.Kind == kind }); i >= 0 {
 		return &l.Entries[i]
 	}
 	return nil
 }
 
-func (l *Log) end(kind string, at int64) {
-	if e := l.open(kind); e != nil {
+func (l *Log) endPeriod(kind string, at int64) {
+	if e := l.openPeriod(kind); e != nil {
 		e.Open = false
 		e.Until = max(e.At, at) // the clock can have been set back
 	}
 }
 
-// Presence is an observation of one machine.
-type Presence struct {
+// PresenceObservation is an observation of one machine.
+type PresenceObservation struct {
 	Machine     string
 	Absent      bool
 	LastCheckIn time.Time
-	Reason      string // why its agent has stopped, or ""
+	StopReason  string // why its agent has stopped, or ""
 }
 
 // AbsentSince returns the start of the open absence, or the zero time.
 func (l *Log) AbsentSince() time.Time {
-	if e := l.open(wire.EventAbsent); e != nil {
+	if e := l.openPeriod(wire.EventAbsent); e != nil {
 		return time.Unix(e.At, 0)
 	}
 	return time.Time{}
 }
 
 // RecordPresence begins or ends an absence. Only another check-in ends one.
-func (l *Log) RecordPresence(p Presence) {
+func (l *Log) RecordPresence(p PresenceObservation) {
 	at := p.LastCheckIn.Unix()
 	if l.AbsentSince().Unix() == at {
 		return
 	}
 
-	l.end(wire.EventAbsent, at)
+	l.endPeriod(wire.EventAbsent, at)
 	if !p.Absent {
 		return
 	}
 
 	detail := "silent"
-	if p.Reason != "" {
-		detail = "stopped: " + p.Reason
+	if p.StopReason != "" {
+		detail = "stopped: " + p.StopReason
 	}
 	l.add(Entry{Kind: wire.EventAbsent, Open: true, At: at, Detail: detail})
 }
 
-// RecordStart notes that the plane records events, and the outage before that unless it is zero. It merges outages that overlap.
-func (l *Log) RecordStart(outage machine.Epoch, now time.Time) {
+// RecordPlaneStart notes that the plane records events, and the outage before that unless it is zero. It merges outages that overlap.
+func (l *Log) RecordPlaneStart(outage machine.Epoch, now time.Time) {
 	l.Began = cmp.Or(l.Began, now.Unix())
-	if outage.Alive.IsZero() {
+	if outage.LastAliveAt.IsZero() {
 		return
 	}
 
-	e := Entry{Kind: wire.EventPlaneDown, At: outage.Alive.Unix(), Until: outage.Opened.Unix()}
+	e := Entry{Kind: wire.EventPlaneDown, At: outage.LastAliveAt.Unix(), Until: outage.OpenedAt.Unix()}
 	for i, old := range l.Entries {
 		if e.At <= old.Until && old.At <= e.Until {
 			l.Entries[i].Until = max(old.Until, e.Until)

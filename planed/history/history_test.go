@@ -20,10 +20,10 @@ func reportWith(version string, blockers ...wire.Blocker) Report {
 func TestBadLinkDisplacesOnlyAbsences(t *testing.T) {
 	var l Log
 	l.RecordReport(reportWith("1"), reportWith("2"), start)
-	for i := range 2 * Limit {
-		l.RecordPresence(Presence{Absent: i%2 == 0, LastCheckIn: start.Add(time.Duration(i) * time.Hour)})
+	for i := range 2 * MaxEntries {
+		l.RecordPresence(PresenceObservation{Absent: i%2 == 0, LastCheckIn: start.Add(time.Duration(i) * time.Hour)})
 	}
-	if len(l.Entries) != Limit || l.Entries[0].Detail != "app=2, was 1" || l.Dropped != start.Add(time.Hour).Unix() {
+	if len(l.Entries) != MaxEntries || l.Entries[0].Detail != "app=2, was 1" || l.Dropped != start.Add(time.Hour).Unix() {
 		t.Errorf("%d entries, the first is %v, dropped until %d", len(l.Entries), l.Entries[0], l.Dropped)
 	}
 }
@@ -49,11 +49,11 @@ func TestFailedUpdateIsEvent(t *testing.T) {
 		{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Extra: till},
 		{State: wire.OrderDone, Exit: new(3), Extra: order.Extra{Kind: wire.KindUpdate}},
 	} {
-		log.RecordOrder(&o)
+		log.RecordFailedInstall(&o)
 	}
 
 	for range 2 {
-		log.RecordReport(Report{}, Report{failedAgent: "it kept crashing"}, time.Time{})
+		log.RecordReport(Report{}, Report{agentFailure: "it kept crashing"}, time.Time{})
 	}
 
 	var got []string

@@ -16,26 +16,28 @@ import (
 
 // Report is the part of a machine's report whose changes are events.
 type Report struct {
-	agent       string
-	failedAgent string            // why the machine has returned to its previous agent, or ""
-	releases    map[string]string // the versions, by name
-	periods     map[string]string // the details of the present states, by wire.Event.Kind
+	agentVersion     string
+	agentFailure     string            // why the machine has returned to its previous agent, or ""
+	versionByRelease map[string]string // the versions, by name
+	detailByKind     map[string]string // the details of the present states, by wire.Event.Kind
 }
 
 // ReportOf returns a copy of what the machine has last reported.
 func ReportOf(row *machine.Row) Report {
-	r := Report{agent: row.Reported.Version, releases: map[string]string{}, periods: map[string]string{}}
+	r := Report{agentVersion: row.Reported.Version, versionByRelease: map[string]string{}, detailByKind: map[string]string{}}
 	for _, release := range row.Reported.Releases {
-		r.releases[release.Name] = release.Version
+		r.versionByRelease[release.Name] = release.Version
 	}
 
-	add := func(kind, detail string) { r.periods[kind] = strings.TrimPrefix(r.periods[kind]+"; "+detail, "; ") }
+	add := func(kind, detail string) {
+		r.detailByKind[kind] = strings.TrimPrefix(r.detailByKind[kind]+"; "+detail, "; ")
+	}
 	for _, b := range row.Reported.Blockers {
 		switch {
 		case b.Code == wire.CodeHealthFailing:
 			add(wire.EventUnhealthy, cmp.Or(strings.TrimPrefix(b.Detail, "the health check "), b.Code))
 		case b.Code == wire.CodeVersionFailed:
-			r.failedAgent = cmp.Or(b.Detail, b.Code)
+			r.agentFailure = cmp.Or(b.Detail, b.Code)
 		case b.Blocks():
 			add(wire.EventBlocked, b.Code)
 		}
@@ -46,18 +48,20 @@ func ReportOf(row *machine.Row) Report {
 
 // Differs reports whether the change to a later report is an event.
 func (r Report) Differs(later Report) bool {
-	return r.agentChanges(later) || r.agentFails(later) || !maps.Equal(r.releases, later.releases) || !maps.Equal(r.periods, later.periods)
+	return r.agentChanged(later) || r.agentFailed(later) || !maps.Equal(r.versionByRelease, later.versionByRelease) || !maps.Equal(r.detailByKind, later.detailByKind)
 }
 
-// agentChanges is false for a machine's first check-in.
-func (r Report) agentChanges(later Report) bool { return r.agent != "" && r.agent != later.agent }
-
-func (r Report) agentFails(later Report) bool {
-	return later.failedAgent != "" && later.failedAgent != r.failedAgent
+// agentChanged is false for a machine's first check-in.
+func (r Report) agentChanged(later Report) bool {
+	return r.agentVersion != "" && r.agentVersion != later.agentVersion
 }
 
-// RecordOrder adds an order that has just ended, if it has failed to install a version of a release or of the agent.
-func (l *Log) RecordOrder(o *order.Order) {
+func (r Report) agentFailed(later Report) bool {
+	return later.agentFailure != "" && later.agentFailure != r.agentFailure
+}
+
+// RecordFailedInstall adds an order that has just ended, if it has failed to install a version of a release or of the agent.
+func (l *Log) RecordFailedInstall(o *order.Order) {
 	what := "agent"
 	switch mark := o.Extra.Release; {
 	case !o.Failed(o.EndedAt):
@@ -75,18 +79,18 @@ func (l *Log) RecordOrder(o *order.Order) {
 	l.add(Entry{Kind: wire.EventUpdateFailed, At: o.EndedAt.Unix(), Detail: what + ": " + cause})
 }
 
-// DropStale removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
+// DropStalePeriods removes the open periods that the machine's report contradicts. An older planed has seen their end, so their length
 // is unknown.
-func (l *Log) DropStale(present Report) {
+func (l *Log) DropStalePeriods(present Report) {
 	l.Entries = slices.DeleteFunc(l.Entries, func(e Entry) bool {
-		return e.Open && e.Kind != wire.EventAbsent && present.periods[e.Kind] == ""
+		return e.Open && e.Kind != wire.EventAbsent && present.detailByKind[e.Kind] == ""
 	})
 }
 
-// OpenMissing begins the periods of a report whose start an older planed has seen. "known" is a time at which they held.
-func (l *Log) OpenMissing(present Report, known time.Time) {
+// OpenMissingPeriods begins the periods of a report whose start an older planed has seen. "known" is a time at which they held.
+func (l *Log) OpenMissingPeriods(present Report, known time.Time) {
 	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
-		if detail := present.periods[kind]; detail != "" && l.open(kind) == nil {
+		if detail := present.detailByKind[kind]; detail != "" && l.openPeriod(kind) == nil {
 			l.add(Entry{Kind: kind, Open: true, At: known.Unix(), Detail: detail + " (its start is not recorded)"})
 		}
 	}
@@ -95,28 +99,28 @@ func (l *Log) OpenMissing(present Report, known time.Time) {
 // RecordReport adds the differences between two reports.
 func (l *Log) RecordReport(before, after Report, now time.Time) {
 	at := now.Unix()
-	l.DropStale(before)
-	if before.agentChanges(after) {
-		l.add(Entry{Kind: wire.EventAgent, At: at, Detail: after.agent + ", was " + before.agent})
+	l.DropStalePeriods(before)
+	if before.agentChanged(after) {
+		l.add(Entry{Kind: wire.EventAgent, At: at, Detail: after.agentVersion + ", was " + before.agentVersion})
 	}
-	if before.agentFails(after) {
-		l.recordFailedAgent("agent: "+after.failedAgent, at)
+	if before.agentFailed(after) {
+		l.recordFailedAgent("agent: "+after.agentFailure, at)
 	}
 
-	names := maps.Clone(before.releases)
-	maps.Copy(names, after.releases)
+	names := maps.Clone(before.versionByRelease)
+	maps.Copy(names, after.versionByRelease)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if before.releases[name] != after.releases[name] {
-			l.add(Entry{Kind: wire.EventRelease, At: at, Detail: describeVersion(name, before.releases[name], after.releases[name])})
+		if before.versionByRelease[name] != after.versionByRelease[name] {
+			l.add(Entry{Kind: wire.EventRelease, At: at, Detail: describeVersion(name, before.versionByRelease[name], after.versionByRelease[name])})
 		}
 	}
 
 	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
-		detail := after.periods[kind]
-		if detail == before.periods[kind] {
+		detail := after.detailByKind[kind]
+		if detail == before.detailByKind[kind] {
 			continue
 		}
-		l.end(kind, at)
+		l.endPeriod(kind, at)
 		if detail != "" {
 			l.add(Entry{Kind: kind, Open: true, At: at, Detail: detail})
 		}

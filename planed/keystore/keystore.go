@@ -31,12 +31,12 @@ const (
 	schemeFile = "file:"
 )
 
-// isURI reports whether name refers to a key in a hardware token (PKCS #11).
-func isURI(name string) bool { return strings.HasPrefix(name, schemeP11) }
+// isPKCS11URI reports whether name refers to a key in a hardware token (PKCS #11).
+func isPKCS11URI(name string) bool { return strings.HasPrefix(name, schemeP11) }
 
 // Open opens a key. name is a file path, a file: URI or a pkcs11: URI.
 func Open(ctx context.Context, name string) (crypto.Signer, error) {
-	if isURI(name) {
+	if isPKCS11URI(name) {
 		return open(ctx, name, false)
 	}
 
@@ -46,7 +46,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 		return nil, err
 	}
 
-	if uri := strings.TrimSpace(string(textfile.Decode(b))); isURI(uri) && !strings.Contains(uri, "\n") {
+	if uri := strings.TrimSpace(string(textfile.Decode(b))); isPKCS11URI(uri) && !strings.Contains(uri, "\n") {
 		return open(ctx, uri, false)
 	}
 
@@ -67,7 +67,7 @@ func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 			WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
 	}
 
-	k, err := fromToken(ctx, uri, create)
+	k, err := openPKCS11Key(ctx, uri, create)
 	if err != nil {
 		return nil, err
 	}

@@ -81,12 +81,12 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s := &ca.Server{Root: root, Intermediate: inter, Key: again, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}
-	if err := s.Try(now, root); err != nil {
+	s := &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: again, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}
+	if err := s.SelfTest(now, root); err != nil {
 		t.Error(err)
 	}
 
-	if err := s.RehearseRoot(now); err != nil {
+	if err := s.RehearseRootRotation(now); err != nil {
 		t.Error(err)
 	}
 }

@@ -12,7 +12,7 @@ func FuzzParseKey(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := ParseKey(k.Authorized); err != nil || again.Fingerprint != k.Fingerprint {
+		if again, err := ParseKey(k.AuthorizedKey); err != nil || again.Fingerprint != k.Fingerprint {
 			t.Errorf("%q is kept as %+v, which is %+v: %v", s, k, again, err)
 		}
 	})

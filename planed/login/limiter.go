@@ -13,26 +13,26 @@ import (
 type Limiter struct {
 	Now func() time.Time
 
-	once   sync.Once
-	key    [32]byte
-	mu     sync.Mutex
-	window map[[16]byte]*failures
+	keyOnce          sync.Once
+	hmacKey          [32]byte
+	mu               sync.Mutex
+	failuresBySource map[[16]byte]*failures
 }
 
 type failures struct {
-	n     int
-	since time.Time
+	count       int
+	windowStart time.Time
 }
 
 const (
 	// limitWindow is how long the limiter remembers failed attempts and the hashed address they came from
 	// (R18).
-	limitWindow  = 10 * time.Minute
-	limitPerHost = 30 // failures allowed per source within limitWindow
-	limitSources = 8192
+	limitWindow          = 10 * time.Minute
+	maxFailuresPerSource = 30 // failures allowed per source within limitWindow
+	maxSources           = 8192
 )
 
-func (l *Limiter) source(remote string) [16]byte {
+func (l *Limiter) sourceDigest(remote string) [16]byte {
 	id := remote
 	if ap, err := netip.ParseAddrPort(remote); err == nil {
 		a := ap.Addr().Unmap()
@@ -45,21 +45,21 @@ func (l *Limiter) source(remote string) [16]byte {
 		}
 	}
 
-	return l.keyed(id)
+	return l.keyedDigest(id)
 }
 
-// keyed returns an HMAC of id, using a key that only this process knows.
-func (l *Limiter) keyed(id string) [16]byte {
-	l.once.Do(func() { rand.Read(l.key[:]) })
-	h := hmac.New(sha256.New, l.key[:])
+// keyedDigest returns an HMAC of id, using a key that only this process knows.
+func (l *Limiter) keyedDigest(id string) [16]byte {
+	l.keyOnce.Do(func() { rand.Read(l.hmacKey[:]) })
+	h := hmac.New(sha256.New, l.hmacKey[:])
 	h.Write([]byte(id))
 	return [16]byte(h.Sum(nil)[:16])
 }
 
-// Network returns a digest of the network to which an address belongs. It groups addresses more
-// coarsely than Fail does (/24 for IPv4, /48 for IPv6), because somebody with one address in a network
+// NetworkDigest returns a digest of the network to which an address belongs. It groups addresses more
+// coarsely than RecordFailure does (/24 for IPv4, /48 for IPv6), because somebody with one address in a network
 // can easily get others.
-func (l *Limiter) Network(remote string) [16]byte {
+func (l *Limiter) NetworkDigest(remote string) [16]byte {
 	if ap, err := netip.ParseAddrPort(remote); err == nil {
 		a := ap.Addr().Unmap()
 		bits := 24
@@ -70,35 +70,35 @@ func (l *Limiter) Network(remote string) [16]byte {
 			remote = p.String()
 		}
 	}
-	return l.keyed("network " + remote)
+	return l.keyedDigest("network " + remote)
 }
 
-// Fail counts a failure. If the source has too many, Fail returns how long it must wait.
-func (l *Limiter) Fail(remote string) (wait time.Duration) {
-	src := l.source(remote)
+// RecordFailure counts a failure. If the source has too many, RecordFailure returns how long it must wait.
+func (l *Limiter) RecordFailure(remote string) (wait time.Duration) {
+	src := l.sourceDigest(remote)
 	now := l.Now()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.window == nil {
-		l.window = map[[16]byte]*failures{}
+	if l.failuresBySource == nil {
+		l.failuresBySource = map[[16]byte]*failures{}
 	}
 
-	f := l.window[src]
-	if f == nil || now.Sub(f.since) >= limitWindow {
-		if f == nil && len(l.window) >= limitSources {
-			l.sweep(now)
+	f := l.failuresBySource[src]
+	if f == nil || now.Sub(f.windowStart) >= limitWindow {
+		if f == nil && len(l.failuresBySource) >= maxSources {
+			l.makeRoom(now)
 		}
-		f = &failures{since: now}
-		l.window[src] = f
+		f = &failures{windowStart: now}
+		l.failuresBySource[src] = f
 	}
 
-	if f.n++; f.n <= limitPerHost {
+	if f.count++; f.count <= maxFailuresPerSource {
 		return 0
 	}
 
-	return limitWindow - now.Sub(f.since)
+	return limitWindow - now.Sub(f.windowStart)
 }
 
 // Sweep deletes the failure counts that are older than limitWindow.
@@ -109,21 +109,21 @@ func (l *Limiter) Sweep() {
 }
 
 func (l *Limiter) expire(now time.Time) {
-	for s, f := range l.window {
-		if now.Sub(f.since) >= limitWindow {
-			delete(l.window, s)
+	for s, f := range l.failuresBySource {
+		if now.Sub(f.windowStart) >= limitWindow {
+			delete(l.failuresBySource, s)
 		}
 	}
 }
 
-// sweep makes room to track another source address. It removes expired entries first. If the table is still too
+// makeRoom makes room to track another source address. It removes expired entries first. If the table is still too
 // full, as in a distributed attack, it removes arbitrary entries.
-func (l *Limiter) sweep(now time.Time) {
+func (l *Limiter) makeRoom(now time.Time) {
 	l.expire(now)
-	for s := range l.window {
-		if len(l.window) < limitSources {
+	for s := range l.failuresBySource {
+		if len(l.failuresBySource) < maxSources {
 			return
 		}
-		delete(l.window, s)
+		delete(l.failuresBySource, s)
 	}
 }

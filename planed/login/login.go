@@ -17,12 +17,12 @@
 // valid signatures by unknown keys.
 //
 //   - A used nonce is remembered for the key that signed it. The plane marks a nonce as used
-//     (Verifier.Use) only after it has found that the key is known. Unauthenticated callers therefore fill no table,
+//     (Verifier.UseNonce) only after it has found that the key is known. Unauthenticated callers therefore fill no table,
 //     and one user's logins do not count against another's.
 //   - Failures are counted for each source, but the count only changes how the next
 //     failure is answered. A valid signature by a known key is accepted regardless of the count.
 //   - Verifying a signature takes less than a millisecond. The exceptions are signatures
-//     by long RSA keys (Key.Slow). The plane verifies these only if the key is known.
+//     by long RSA keys (Key.SlowToVerify). The plane verifies these only if the key is known.
 //
 // # Sources
 //
@@ -55,20 +55,20 @@ import (
 const nonceLifetime = 2 * time.Minute
 
 const (
-	maxUsed      = 1 << 17 // nonce uses remembered per key; enough to transfer 100,000 machines at once
-	maxKey       = 16 << 10
-	maxSignature = 32 << 10
-	minRSABits   = 2048
-	slowRSABits  = 4096
+	maxUsedNonces = 1 << 17 // nonce uses remembered per key; enough to transfer 100,000 machines at once
+	maxKey        = 16 << 10
+	maxSignature  = 32 << 10
+	minRSABits    = 2048
+	slowRSABits   = 4096
 )
 
 // Errors returned by Verifier. They can reach clients, so they must not reveal which keys are registered.
 var (
-	ErrNonce     = errors.New("the challenge is unknown, expired or already used")
-	ErrKey       = errors.New("the public key cannot be used to log in")
-	ErrSignature = errors.New("the signature is not valid")
-	ErrFull      = errors.New("this key has signed too many logins and changes in a short time")
-	ErrNoTouch   = errors.New("the signature was not confirmed by touching a security key")
+	ErrNonce         = errors.New("the challenge is unknown, expired or already used")
+	ErrKey           = errors.New("the public key cannot be used to log in")
+	ErrSignature     = errors.New("the signature is not valid")
+	ErrTooManyNonces = errors.New("this key has signed too many logins and changes in a short time")
+	ErrNoTouch       = errors.New("the signature was not confirmed by touching a security key")
 )
 
 // Verifier issues nonces and verifies signatures over them.
@@ -78,34 +78,34 @@ type Verifier struct {
 	// the only one.
 	URLs func() []string
 	Now  func() time.Time
-	// Key is the HMAC key that authenticates nonces. If it is nil, the Verifier generates a random key.
-	Key *[32]byte
+	// NonceKey is the HMAC key that authenticates nonces. If it is nil, the Verifier generates a random key.
+	NonceKey *[32]byte
 
-	once sync.Once
-	key  [32]byte
-	mu   sync.Mutex
-	used map[string]uses // used nonces, keyed by the signing key's fingerprint
+	initOnce  sync.Once
+	nonceKey  [32]byte
+	mu        sync.Mutex
+	usedByKey map[string]usedNonces // used nonces, keyed by the signing key's fingerprint
 }
 
-// uses maps the nonces that one SSH key has signed to their expiry times, in Unix milliseconds. The
-// representation is compact because there can be up to maxUsed entries.
-type uses map[use]int64
+// usedNonces maps the nonces that one SSH key has signed to their expiry times, in Unix milliseconds. The
+// representation is compact because there can be up to maxUsedNonces entries.
+type usedNonces map[nonceUse]int64
 
-// use is a digest that identifies one use of a nonce. For requests that change access rights, it includes the
+// nonceUse is a digest that identifies one use of a nonce. For requests that change access rights, it includes the
 // request path. This lets one signature authorize a batch of machine transfers, each exactly once.
-type use [16]byte
+type nonceUse [16]byte
 
 func (v *Verifier) init() {
-	v.once.Do(func() {
-		if rand.Read(v.key[:]); v.Key != nil {
-			v.key = *v.Key
+	v.initOnce.Do(func() {
+		if rand.Read(v.nonceKey[:]); v.NonceKey != nil {
+			v.nonceKey = *v.NonceKey
 		}
-		v.used = map[string]uses{}
+		v.usedByKey = map[string]usedNonces{}
 	})
 }
 
 func (v *Verifier) mac(head []byte) []byte {
-	h := hmac.New(sha256.New, v.key[:])
+	h := hmac.New(sha256.New, v.nonceKey[:])
 	h.Write(head)
 	return h.Sum(nil)[:16]
 }
@@ -126,63 +126,63 @@ func (v *Verifier) Challenge() wire.ChallengeAnswer {
 
 // Key is the public key that made a signature.
 type Key struct {
-	Fingerprint string // SHA256:…
-	Authorized  string // authorized_keys form, without comment
-	Slow        bool   // a long RSA key, whose signatures are slow to verify
+	Fingerprint   string // SHA256:…
+	AuthorizedKey string // authorized_keys form, without comment
+	SlowToVerify  bool   // a long RSA key, whose signatures are slow to verify
 }
 
-// Signed is a valid signature. Before acting on it, the caller must pass it to
-// Verifier.Use, which makes sure that its nonce is used only once.
-type Signed struct {
+// VerifiedSignature is a valid signature. Before acting on it, the caller must pass it to
+// Verifier.UseNonce, which makes sure that its nonce is used only once.
+type VerifiedSignature struct {
 	Key
 	Touched bool // the key is a security key, and the person touched it
 
-	nonce   [24]byte
-	path    string // the request path if the request changes access rights; otherwise empty
-	expires time.Time
+	nonce     [24]byte
+	path      string // the request path if the request changes access rights; otherwise empty
+	expiresAt time.Time
 }
 
-func (s *Signed) use() use {
+func (s *VerifiedSignature) nonceUse() nonceUse {
 	sum := sha256.Sum256(append(s.nonce[:], s.path...))
-	return use(sum[:16])
+	return nonceUse(sum[:16])
 }
 
-// ID returns an identifier for this key's use of the nonce, and the time at which the nonce expires.
-func (s *Signed) ID() (id []byte, expires time.Time) {
-	use := s.use()
+// NonceUseID returns an identifier for this key's use of the nonce, and the time at which the nonce expires.
+func (s *VerifiedSignature) NonceUseID() (id []byte, expires time.Time) {
+	use := s.nonceUse()
 	sum := sha256.Sum256(append(use[:], s.Fingerprint...))
-	return sum[:16], s.expires
+	return sum[:16], s.expiresAt
 }
 
-// Verify verifies the nonce and the signature of a login.
-func (v *Verifier) Verify(r wire.LoginRequest) (Signed, error) {
+// VerifyLogin verifies the nonce and the signature of a login.
+func (v *Verifier) VerifyLogin(r wire.LoginRequest) (VerifiedSignature, error) {
 	pub, err := parseKey(r.PublicKey)
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
 	sig, err := unarmor(r.Signature)
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
 	// Build the expected message from this plane's own URL, even if the request names a different one. This
 	// rejects signatures that were made for another plane (R37).
-	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginMessage(r.Nonce, v.own(r.URL)))
+	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginMessage(r.Nonce, v.resolveURL(r.URL)))
 }
 
-// Touch verifies that a security key was touched for one admission. The signature covers
+// VerifyTouch verifies that a security key was touched for one admission. The signature covers
 // the subject and the user-presence bit, which the hardware of the key sets.
-func (v *Verifier) Touch(t wire.Touch, subject string) (Signed, error) {
+func (v *Verifier) VerifyTouch(t wire.Touch, subject string) (VerifiedSignature, error) {
 	pub, err := parseKey(t.PublicKey)
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
 
 	sig, err := unarmor(t.Signature)
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
 
-	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.each(func(url string) []byte { return wire.AdmitMessage(t.Nonce, url, subject) })...)
+	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.messagesForURLs(func(url string) []byte { return wire.AdmitMessage(t.Nonce, url, subject) })...)
 	if err == nil && !s.Touched {
 		err = ErrNoTouch
 	}
@@ -190,33 +190,33 @@ func (v *Verifier) Touch(t wire.Touch, subject string) (Signed, error) {
 	return s, err
 }
 
-// Change verifies the signature on a request that changes access rights. The nonce is valid once per request
+// VerifyChange verifies the signature on a request that changes access rights. The nonce is valid once per request
 // path, so that one signature can authorize a batch of machine transfers.
-func (v *Verifier) Change(cs wire.ChangeSignature, c wire.Change, path string) (Signed, error) {
+func (v *Verifier) VerifyChange(cs wire.ChangeSignature, c wire.Change, path string) (VerifiedSignature, error) {
 	sig, err := sshsig.ParseSignature(cs.Signature)
 	if err != nil {
-		return Signed{}, ErrSignature
+		return VerifiedSignature{}, ErrSignature
 	}
 	pub, err := parseKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
-	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.each(func(url string) []byte { return wire.ChangeMessage(cs.Nonce, url, c) })...)
+	s, err := v.verify(cs.Nonce, pub, sig, wire.NamespaceChange, v.messagesForURLs(func(url string) []byte { return wire.ChangeMessage(cs.Nonce, url, c) })...)
 	s.path = path
 	return s, err
 }
 
-// own returns the URL that the client used if it is one of the plane's URLs, and
+// resolveURL returns the URL that the client used if it is one of the plane's URLs, and
 // otherwise v.URL.
-func (v *Verifier) own(dialled string) string {
+func (v *Verifier) resolveURL(dialled string) string {
 	if v.URLs != nil && slices.Contains(v.URLs(), dialled) {
 		return dialled
 	}
 	return v.URL
 }
 
-// each calls "message" for each of the plane's URLs and returns the results.
-func (v *Verifier) each(message func(url string) []byte) [][]byte {
+// messagesForURLs calls "message" for each of the plane's URLs and returns the results.
+func (v *Verifier) messagesForURLs(message func(url string) []byte) [][]byte {
 	urls := []string{v.URL}
 	if v.URLs != nil {
 		urls = v.URLs()
@@ -240,23 +240,23 @@ func unarmor(signature string) (*sshsig.Signature, error) {
 }
 
 // verify verifies the nonce, and that the signature covers one of the given messages.
-func (v *Verifier) verify(nonce string, pub ssh.PublicKey, sig *sshsig.Signature, namespace string, messages ...[]byte) (Signed, error) {
+func (v *Verifier) verify(nonce string, pub ssh.PublicKey, sig *sshsig.Signature, namespace string, messages ...[]byte) (VerifiedSignature, error) {
 	v.init()
-	head, expires, err := v.open(nonce)
+	head, expires, err := v.parseNonce(nonce)
 	if err != nil {
-		return Signed{}, err
+		return VerifiedSignature{}, err
 	}
 	for _, msg := range messages {
 		if sshsig.Verify(bytes.NewReader(msg), sig, pub, sig.HashAlgorithm, namespace) == nil {
-			return Signed{Key: keyOf(pub), Touched: touched(pub, sig.Signature), nonce: head, expires: expires}, nil
+			return VerifiedSignature{Key: keyOf(pub), Touched: hasUserPresence(pub, sig.Signature), nonce: head, expiresAt: expires}, nil
 		}
 	}
-	return Signed{}, ErrSignature
+	return VerifiedSignature{}, ErrSignature
 }
 
-// touched reports whether sig comes from a security key and has the user-presence flag set. The flag is stored
+// hasUserPresence reports whether sig comes from a security key and has the user-presence flag set. The flag is stored
 // after the signature blob and is part of the signed data (see OpenSSH's PROTOCOL.u2f).
-func touched(pub ssh.PublicKey, sig *ssh.Signature) bool {
+func hasUserPresence(pub ssh.PublicKey, sig *ssh.Signature) bool {
 	const userPresence = 1
 	if t := pub.Type(); t != ssh.KeyAlgoSKED25519 && t != ssh.KeyAlgoSKECDSA256 {
 		return false
@@ -264,9 +264,9 @@ func touched(pub ssh.PublicKey, sig *ssh.Signature) bool {
 	return len(sig.Rest) == 5 && sig.Rest[0]&userPresence != 0
 }
 
-// Signer verifies an armored signature over a message in a namespace. It returns
+// VerifySignature verifies an armored signature over a message in a namespace. It returns
 // the fingerprint of the key.
-func Signer(namespace, message, signature string) (fingerprint string, err error) {
+func VerifySignature(namespace, message, signature string) (fingerprint string, err error) {
 	sig, err := unarmor(signature)
 	if err != nil {
 		return "", err
@@ -287,9 +287,9 @@ func Signer(namespace, message, signature string) (fingerprint string, err error
 func keyOf(pub ssh.PublicKey) Key {
 	bits, rsa := rsaBits(pub)
 	return Key{
-		Slow:        rsa && bits > slowRSABits,
-		Fingerprint: ssh.FingerprintSHA256(pub),
-		Authorized:  string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(pub))),
+		SlowToVerify:  rsa && bits > slowRSABits,
+		Fingerprint:   ssh.FingerprintSHA256(pub),
+		AuthorizedKey: string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(pub))),
 	}
 }
 
@@ -302,7 +302,7 @@ func ParseKey(authorized string) (Key, error) {
 	return keyOf(pub), nil
 }
 
-func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err error) {
+func (v *Verifier) parseNonce(nonce string) (head [24]byte, expires time.Time, err error) {
 	if len(nonce) != base64.RawURLEncoding.EncodedLen(40) {
 		return head, expires, ErrNonce
 	}
@@ -322,41 +322,41 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 	return head, expires, nil
 }
 
-// Use records that the nonce of a signature was used. It returns ErrNonce if the nonce was used before. Call it
+// UseNonce records that the nonce of a signature was used. It returns ErrNonce if the nonce was used before. Call it
 // only for registered keys. Otherwise, anybody could fill the plane's memory with used nonces.
-func (v *Verifier) Use(s Signed) error {
+func (v *Verifier) UseNonce(s VerifiedSignature) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
-	of, use := v.used[s.Fingerprint], s.use()
+	of, use := v.usedByKey[s.Fingerprint], s.nonceUse()
 	if _, ok := of[use]; ok {
 		return ErrNonce
 	}
 
-	if len(of) >= maxUsed {
+	if len(of) >= maxUsedNonces {
 		of.expire(v.Now())
-		if len(of) >= maxUsed {
-			return ErrFull
+		if len(of) >= maxUsedNonces {
+			return ErrTooManyNonces
 		}
 	}
 
 	if of == nil {
-		of = uses{}
-		v.used[s.Fingerprint] = of
+		of = usedNonces{}
+		v.usedByKey[s.Fingerprint] = of
 	}
 
-	of[use] = s.expires.UnixMilli()
+	of[use] = s.expiresAt.UnixMilli()
 	return nil
 }
 
-// Forget undoes Use, so that a request can be repeated after the store has failed.
-func (v *Verifier) Forget(s Signed) {
+// ReleaseNonce undoes UseNonce, so that a request can be repeated after the store has failed.
+func (v *Verifier) ReleaseNonce(s VerifiedSignature) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	delete(v.used[s.Fingerprint], s.use())
+	delete(v.usedByKey[s.Fingerprint], s.nonceUse())
 }
 
-func (u uses) expire(now time.Time) {
+func (u usedNonces) expire(now time.Time) {
 	for n, at := range u {
 		if now.UnixMilli() >= at {
 			delete(u, n)
@@ -370,9 +370,9 @@ func (v *Verifier) Sweep() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := v.Now()
-	for key, of := range v.used {
+	for key, of := range v.usedByKey {
 		if of.expire(now); len(of) == 0 {
-			delete(v.used, key)
+			delete(v.usedByKey, key)
 		}
 	}
 }

@@ -100,7 +100,7 @@ func keys(t *testing.T) map[string]ssh.Signer {
 func TestVerifyAcceptsAllSupportedKeyTypes(t *testing.T) { // R37
 	v, _ := newVerifier()
 	for name, key := range keys(t) {
-		got, err := v.Verify(request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin))
+		got, err := v.VerifyLogin(request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin))
 		if err != nil || got.Fingerprint != ssh.FingerprintSHA256(key.PublicKey()) {
 			t.Errorf("%s: Verify: got %v, want the signer's fingerprint", name, err)
 		}
@@ -128,7 +128,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 		"no key":       {func() wire.LoginRequest { r := good; r.PublicKey = "x"; return r }(), ErrKey},
 		"no signature": {func() wire.LoginRequest { r := good; r.Signature = ""; return r }(), ErrSignature},
 	} {
-		if _, err := v.Verify(c.r); !errors.Is(err, c.want) {
+		if _, err := v.VerifyLogin(c.r); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
@@ -143,38 +143,38 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 
 	late := request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin)
 	*now = now.Add(nonceLifetime)
-	if _, err := v.Verify(late); !errors.Is(err, ErrNonce) {
+	if _, err := v.VerifyLogin(late); !errors.Is(err, ErrNonce) {
 		t.Fatal("an expired nonce:", err)
 	}
 }
 
 // take verifies a login and uses its nonce, as the API does for a known key.
 func take(v *Verifier, r wire.LoginRequest) error {
-	s, err := v.Verify(r)
+	s, err := v.VerifyLogin(r)
 	if err != nil {
 		return err
 	}
-	return v.Use(s)
+	return v.UseNonce(s)
 }
 
 // A key that used too many nonces is refused, and other keys are not affected.
 func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	v, now := newVerifier()
 	of := keys(t)
-	busy, err := v.Verify(request(t, of["ed25519"], v.Challenge().Nonce, plane, wire.NamespaceLogin))
+	busy, err := v.VerifyLogin(request(t, of["ed25519"], v.Challenge().Nonce, plane, wire.NamespaceLogin))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for i := range max(maxUsed, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
+	for i := range max(maxUsedNonces, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
 		busy.path = fmt.Sprint(i)
-		if err := v.Use(busy); err != nil {
+		if err := v.UseNonce(busy); err != nil {
 			t.Fatalf("Use failed: %v, %v", i, err)
 		}
 	}
 
 	busy.path = "one more"
-	if err := v.Use(busy); !errors.Is(err, ErrFull) {
+	if err := v.UseNonce(busy); !errors.Is(err, ErrTooManyNonces) {
 		t.Fatal("the table of a key has no limit:", err)
 	}
 
@@ -183,12 +183,12 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	}
 
 	*now = now.Add(nonceLifetime)
-	if err := v.Use(busy); err != nil {
+	if err := v.UseNonce(busy); err != nil {
 		t.Fatal("expired nonces count:", err)
 	}
 
 	v.Sweep()
-	if len(v.used) != 0 {
+	if len(v.usedByKey) != 0 {
 		t.Fatal("expired nonces are kept")
 	}
 }
@@ -200,7 +200,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 		t.Skip("this version of Go cannot create short RSA keys")
 	}
 	v, _ := newVerifier()
-	if _, err := v.Verify(request(t, signerOf(t, rs), v.Challenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
+	if _, err := v.VerifyLogin(request(t, signerOf(t, rs), v.Challenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
 		t.Fatalf("Verify: got %v, want ErrKey", err)
 	}
 }
@@ -209,31 +209,31 @@ func TestLimiterForgetsSources(t *testing.T) { // R18
 	tier.Slow(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	l := &Limiter{Now: func() time.Time { return now }}
-	for i := range limitPerHost {
-		if wait := l.Fail(fmt.Sprintf("192.0.2.1:%d", i)); wait != 0 {
+	for i := range maxFailuresPerSource {
+		if wait := l.RecordFailure(fmt.Sprintf("192.0.2.1:%d", i)); wait != 0 {
 			t.Fatal("limited too early:", i, wait)
 		}
 	}
 
-	if wait := l.Fail("192.0.2.1:9"); wait != limitWindow {
+	if wait := l.RecordFailure("192.0.2.1:9"); wait != limitWindow {
 		t.Fatalf(`Fail("192.0.2.1:9"): got %v, want %v`, wait, limitWindow)
 	}
-	if wait := l.Fail("192.0.2.2:1"); wait != 0 {
+	if wait := l.RecordFailure("192.0.2.2:1"); wait != 0 {
 		t.Fatal("another source is limited:", wait)
 	}
 
 	now = now.Add(limitWindow)
 	l.Sweep()
-	if len(l.window) != 0 {
+	if len(l.failuresBySource) != 0 {
 		t.Fatal("a source is kept for longer than its window")
 	}
 
-	for i := range 3 * limitSources {
-		l.Fail(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255))
+	for i := range 3 * maxSources {
+		l.RecordFailure(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255))
 	}
 
-	if len(l.window) > limitSources {
-		t.Fatalf("got %v, want at most %v", len(l.window), limitSources)
+	if len(l.failuresBySource) > maxSources {
+		t.Fatalf("got %v, want at most %v", len(l.failuresBySource), maxSources)
 	}
 }
 
@@ -247,7 +247,7 @@ func FuzzVerify(f *testing.F) {
 		if nonce == "fresh" {
 			nonce = v.Challenge().Nonce
 		}
-		if _, err := v.Verify(wire.LoginRequest{Nonce: nonce, URL: plane, PublicKey: key, Signature: sig}); err == nil {
+		if _, err := v.VerifyLogin(wire.LoginRequest{Nonce: nonce, URL: plane, PublicKey: key, Signature: sig}); err == nil {
 			t.Error("a login without a key")
 		}
 	})

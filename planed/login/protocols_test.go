@@ -40,11 +40,11 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 			}},
 		"admission": {wire.NamespaceAdmit, hard, func(nonce string) []byte { return wire.AdmitMessage(nonce, plane, subject) },
 			func(v *Verifier, nonce, key, sig string) error {
-				s, err := v.Touch(wire.Touch{Nonce: nonce, PublicKey: key, Signature: sig}, subject)
+				s, err := v.VerifyTouch(wire.Touch{Nonce: nonce, PublicKey: key, Signature: sig}, subject)
 				if err != nil {
 					return err
 				}
-				return v.Use(s)
+				return v.UseNonce(s)
 			}},
 		"change of rights": {wire.NamespaceChange, hard, func(nonce string) []byte { return wire.ChangeMessage(nonce, plane, change) },
 			func(v *Verifier, nonce, _, sig string) error {
@@ -52,11 +52,11 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 				if err != nil {
 					return err
 				}
-				s, err := v.Change(wire.ChangeSignature{Nonce: nonce, Signature: parsed.Marshal()}, change, change.Path)
+				s, err := v.VerifyChange(wire.ChangeSignature{Nonce: nonce, Signature: parsed.Marshal()}, change, change.Path)
 				if err != nil {
 					return err
 				}
-				return v.Use(s)
+				return v.UseNonce(s)
 			}},
 		"artifact": {wire.NamespaceArtifact, soft, func(string) []byte { return []byte("a manifest") },
 			func(_ *Verifier, _, key, sig string) error {

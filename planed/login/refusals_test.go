@@ -23,16 +23,16 @@ func TestTouchRequiresSecurityKeyAndPresence(t *testing.T) { // R8
 			t.Fatal(err)
 		}
 
-		touch := wire.Touch{Nonce: nonce, PublicKey: keyOf(key.PublicKey()).Authorized, Signature: string(signature)}
-		if _, err := v.Touch(touch, "web"); !errors.Is(err, want) {
+		touch := wire.Touch{Nonce: nonce, PublicKey: keyOf(key.PublicKey()).AuthorizedKey, Signature: string(signature)}
+		if _, err := v.VerifyTouch(touch, "web"); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", key.PublicKey().Type(), err, want)
 		}
-		if touched(key.PublicKey(), &ssh.Signature{Rest: make([]byte, 5)}) {
+		if hasUserPresence(key.PublicKey(), &ssh.Signature{Rest: make([]byte, 5)}) {
 			t.Error("a signature without the presence flag counts as touched")
 		}
 	}
 
-	if touched(signerOf(t, fixedKey).PublicKey(), &ssh.Signature{Rest: []byte{1, 0, 0, 0, 0}}) {
+	if hasUserPresence(signerOf(t, fixedKey).PublicKey(), &ssh.Signature{Rest: []byte{1, 0, 0, 0, 0}}) {
 		t.Error("an ordinary key can claim a touch")
 	}
 }
@@ -48,7 +48,7 @@ func TestSignerVerifiesMessageAndPurpose(t *testing.T) { // R37
 		{wire.NamespaceMaterial, "test"}: ErrSignature,
 		{wire.NamespaceLogin, "text"}:    ErrSignature,
 	} {
-		if _, err := Signer(c[0], c[1], string(signature)); !errors.Is(err, want) {
+		if _, err := VerifySignature(c[0], c[1], string(signature)); !errors.Is(err, want) {
 			t.Errorf("%q: got %v, want %v", c, err, want)
 		}
 	}
@@ -59,14 +59,14 @@ func TestNonceIsValidOnlyNearItsTime(t *testing.T) { // R37
 		v, now := newVerifier()
 		r := request(t, signerOf(t, fixedKey), v.Challenge().Nonce, plane, wire.NamespaceLogin)
 		*now = now.Add(age)
-		if _, err := v.Verify(r); !errors.Is(err, want) {
+		if _, err := v.VerifyLogin(r); !errors.Is(err, want) {
 			t.Errorf("age %v: got %v, want %v", age, err, want)
 		}
 	}
 }
 
 func TestLoginKeyIsOneKeyWithoutOptions(t *testing.T) { // R8
-	line := keyOf(signerOf(t, fixedKey).PublicKey()).Authorized
+	line := keyOf(signerOf(t, fixedKey).PublicKey()).AuthorizedKey
 	for text, want := range map[string]error{line: nil, "restrict " + line: ErrKey, line + "\n" + line: ErrKey} {
 		if _, err := ParseKey(text); !errors.Is(err, want) {
 			t.Errorf("%q: got %v, want %v", text, err, want)
@@ -78,16 +78,16 @@ func TestLimiterKeepsKeyedHashForTenMinutes(t *testing.T) { // R18
 	const source = "192.0.2.1:1"
 	now := time.Now()
 	l := &Limiter{Now: func() time.Time { return now }}
-	l.Fail(source)
-	if l.source(source) == new(Limiter).source(source) {
+	l.RecordFailure(source)
+	if l.sourceDigest(source) == new(Limiter).sourceDigest(source) {
 		t.Error("two limiters compute the same hash")
 	}
 
 	for _, want := range []int{1, 0} {
 		now = now.Add(5 * time.Minute)
 		l.Sweep()
-		if len(l.window) != want {
-			t.Errorf("got %d sources, want %d", len(l.window), want)
+		if len(l.failuresBySource) != want {
+			t.Errorf("got %d sources, want %d", len(l.failuresBySource), want)
 		}
 	}
 }

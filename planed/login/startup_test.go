@@ -13,10 +13,10 @@ func TestSweepMayMeetFirstRequest(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(limiter.Sweep)
 	wg.Go(verifier.Sweep)
-	wg.Go(func() { limiter.Network("192.0.2.1:1") })
+	wg.Go(func() { limiter.NetworkDigest("192.0.2.1:1") })
 	wg.Go(func() { verifier.Challenge() })
 	wg.Wait()
-	if wait := limiter.Fail("192.0.2.1:1"); wait != 0 || len(limiter.window) != 1 {
-		t.Errorf("first failure: got a wait of %v and %d sources, want none and one", wait, len(limiter.window))
+	if wait := limiter.RecordFailure("192.0.2.1:1"); wait != 0 || len(limiter.failuresBySource) != 1 {
+		t.Errorf("first failure: got a wait of %v and %d sources, want none and one", wait, len(limiter.failuresBySource))
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/machinecred"
 )
 
-// Advance is the state of a machine that a person admitted in advance. Stores persist it as JSON.
+// AdvanceAdmission is the state of a machine that a person admitted in advance. Stores persist it as JSON.
 //
 // The invariant: at most one installation ever checks in with an admission, and only before it expires. While the admission
 // is unused, the row accepts generation 1, which is in the file, for Row.Join only. Join stages a secret of the machine,
@@ -19,30 +19,32 @@ import (
 //
 // The credential is not marked as proven before that. Stores therefore take every request to the row, and answer none
 // from their summary of it, which does not know the expiry.
-type Advance struct {
+type AdvanceAdmission struct {
 	ExpiresAt         time.Time `json:"expires_at,omitzero"` // zero once the admission is used
 	SealedAudienceKey []byte    `json:"sealed_address,omitempty"`
 }
 
-// Unused reports whether the machine was admitted in advance and has not checked in yet.
-func (a Advance) Unused() bool { return !a.ExpiresAt.IsZero() }
+// IsUnused reports whether the machine was admitted in advance and has not checked in yet.
+func (a AdvanceAdmission) IsUnused() bool { return !a.ExpiresAt.IsZero() }
 
-func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(a.ExpiresAt) }
+func (a AdvanceAdmission) isExpired(now time.Time) bool {
+	return a.IsUnused() && !now.Before(a.ExpiresAt)
+}
 
 // refuses reports whether an unused admission keeps a secret with this validity from ordinary requests.
-func (a Advance) refuses(s machinecred.Validity, now time.Time) bool {
-	return (a.Unused() && s == machinecred.Current) || (a.expired(now) && s == machinecred.Next)
+func (a AdvanceAdmission) refuses(s machinecred.Validity, now time.Time) bool {
+	return (a.IsUnused() && s == machinecred.Current) || (a.isExpired(now) && s == machinecred.Next)
 }
 
-func (a Advance) view(now time.Time) *wire.MachineAdmission {
-	if !a.Unused() {
+func (a AdvanceAdmission) view(now time.Time) *wire.MachineAdmission {
+	if !a.IsUnused() {
 		return nil
 	}
-	return &wire.MachineAdmission{ExpiresAt: wire.Time{Time: a.ExpiresAt}, Expired: a.expired(now)}
+	return &wire.MachineAdmission{ExpiresAt: wire.Time{Time: a.ExpiresAt}, Expired: a.isExpired(now)}
 }
 
-// Joining is what a machine sends when it uses its admission.
-type Joining struct {
+// JoinRequest is what a machine sends when it uses its admission.
+type JoinRequest struct {
 	Installation      secret.Digest
 	SealedAudienceKey []byte
 }
@@ -51,9 +53,9 @@ type Joining struct {
 var ErrOtherRecord = errors.New("this installation is already admitted as another machine")
 
 // Join is like Rotate, for the first request of a machine whose admission is unused.
-func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, now time.Time) (did Rotated, ev []audit.Event, err error) {
-	if by.Judge(&r.Credential) != machinecred.Current || r.Advance.expired(now) {
-		return Rotated{Validity: machinecred.Unknown}, nil, nil
+func (r *Row) Join(by PresentedCredential, generation int64, digest secret.Digest, j JoinRequest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
+	if by.Validity(&r.Credential) != machinecred.Current || r.Advance.isExpired(now) {
+		return RotationOutcome{Validity: machinecred.Unknown}, nil, nil
 	}
 
 	did.Validity = machinecred.Current
@@ -75,7 +77,7 @@ func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, 
 
 // SealedAudienceKey returns the sealed order audience and key, once it is certain which installation is the machine.
 func (r *Row) SealedAudienceKey() []byte {
-	if r.Advance.Unused() {
+	if r.Advance.IsUnused() {
 		return nil
 	}
 	return r.Advance.SealedAudienceKey

@@ -16,8 +16,8 @@ var ErrCloneSuspected = errors.New("cannot rotate the credential by age: two hos
 // Request asks a machine to run its probes, upload its log or rotate its credential.
 type Request struct {
 	Kind string
-	// Lines is the number of log lines to upload. 0 means wire.DefaultLogLines.
-	Lines int
+	// LogLines is the number of log lines to upload. 0 means wire.DefaultLogLines.
+	LogLines int
 	// OlderThan restricts a rotation to credentials that are at least this old.
 	OlderThan time.Duration
 	// CredentialKind is the kind of credential that the machine should have after a
@@ -25,10 +25,10 @@ type Request struct {
 	CredentialKind machinecred.Kind
 }
 
-// Ask records a request for the machine to pick up at its next check-in (R16). If a pending request of the same
-// kind already covers the new one, Ask keeps the pending request. Otherwise, Ask replaces it.
-func (r *Row) Ask(by By, req Request, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
+// AddRequest records a request for the machine to pick up at its next check-in (R16). If a pending request of the same
+// kind already covers the new one, AddRequest keeps the pending request. Otherwise, AddRequest replaces it.
+func (r *Row) AddRequest(by Requester, req Request, now time.Time) ([]audit.Event, error) {
+	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 
@@ -36,11 +36,11 @@ func (r *Row) Ask(by By, req Request, now time.Time) ([]audit.Event, error) {
 	var replaces bool
 	switch req.Kind {
 	case wire.RequestLogs:
-		at, replaces = &r.Asked.Logs, cmp.Or(req.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
+		at, replaces = &r.Pending.Logs, cmp.Or(req.LogLines, wire.DefaultLogLines) > cmp.Or(r.Pending.LogLines, wire.DefaultLogLines)
 	case wire.RequestProbe:
-		at, replaces = &r.Asked.Probe, true // always replace a pending request: its probes may already have run
+		at, replaces = &r.Pending.Probe, true // always replace a pending request: its probes may already have run
 	case wire.RequestRotate:
-		at, replaces = &r.Asked.Rotate, r.elsewhere(req.CredentialKind)
+		at, replaces = &r.Pending.Rotate, r.differsFromTargetKind(req.CredentialKind)
 	default:
 		return nil, ErrNoKind
 	}
@@ -76,7 +76,7 @@ func (r *Row) Ask(by By, req Request, now time.Time) ([]audit.Event, error) {
 
 	*at = v
 	if req.Kind == wire.RequestLogs {
-		r.Asked.LogLines = req.Lines
+		r.Pending.LogLines = req.LogLines
 	}
 
 	detail := map[string]string{"kind": req.Kind}
@@ -90,18 +90,18 @@ func (r *Row) Ask(by By, req Request, now time.Time) ([]audit.Event, error) {
 
 // Revival describes what happened to a machine's credential after the backup that is being restored.
 type Revival struct {
-	Rotated bool             // a rotation was requested or completed
-	Kind    machinecred.Kind // the kind that was last requested, or NoKind
-	Cloned  bool             // the machine was a suspected clone, so a copy has a valid credential
+	Rotated        bool             // a rotation was requested or completed
+	Kind           machinecred.Kind // the kind that was last requested, or NoKind
+	CloneSuspected bool             // the machine was a suspected clone, so a copy has a valid credential
 }
 
 // Revive restores the suspicion of a clone, marks a retired credential as valid again, and requests a rotation. The
 // request is always a new one, because a retired secret may have answered a pending one. A suspected clone gets none:
 // a user must decide which host keeps the identity.
-func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
+func (r *Row) Revive(by Requester, v Revival, now time.Time) ([]audit.Event, error) {
 	var events []audit.Event
-	r.Asked.Rotate = time.Time{}
-	if v.Cloned {
+	r.Pending.Rotate = time.Time{}
+	if v.CloneSuspected {
 		r.CloneSuspected = true
 		events = r.events(now, by.Actor, "machine.clone_suspected", nil)
 	}
@@ -112,36 +112,36 @@ func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
 	}
 
 	if r.CloneSuspected {
-		r.Credential.RequestKind(cmp.Or(v.Kind, r.Credential.Keys.Toward))
+		r.Credential.RequestKind(cmp.Or(v.Kind, r.Credential.Keys.RequestedKind))
 		return events, nil
 	}
 
-	asked, err := r.Ask(by, Request{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
+	asked, err := r.AddRequest(by, Request{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
 	return append(events, asked...), err
 }
 
-// elsewhere reports whether kind differs from the credential kind that the machine uses or is switching to.
-func (r *Row) elsewhere(kind machinecred.Kind) bool {
+// differsFromTargetKind reports whether kind differs from the credential kind that the machine uses or is switching to.
+func (r *Row) differsFromTargetKind(kind machinecred.Kind) bool {
 	k := &r.Credential.Keys
-	to := k.Toward
+	to := k.RequestedKind
 	if to == machinecred.NoKind {
 		to = machinecred.Bearer
-		if k.Mtls {
+		if k.Enabled {
 			to = machinecred.MutualTLS
 		}
 	}
 	return kind != machinecred.NoKind && kind != to
 }
 
-// AnswerLogs clears the open log request if its timestamp equals the given one (R16). It reports whether the
+// ClearLogRequest clears the open log request if its timestamp equals the given one (R16). It reports whether the
 // request was cleared.
-func (r *Row) AnswerLogs(request time.Time) bool {
-	if r.Asked.Logs.IsZero() || !r.Asked.Logs.Equal(request) {
+func (r *Row) ClearLogRequest(request time.Time) bool {
+	if r.Pending.Logs.IsZero() || !r.Pending.Logs.Equal(request) {
 		return false
 	}
-	r.Asked.Logs, r.Asked.LogLines = time.Time{}, 0
+	r.Pending.Logs, r.Pending.LogLines = time.Time{}, 0
 	return true
 }
 
-// ShowsLog returns ErrNotYours unless the person is allowed to read the machine's uploaded log.
-func (r *Row) ShowsLog(by By) error { return r.manages(by) }
+// CheckMayReadLog returns ErrNotYours unless the person is allowed to read the machine's uploaded log.
+func (r *Row) CheckMayReadLog(by Requester) error { return r.checkManagedBy(by) }

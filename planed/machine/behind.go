@@ -8,14 +8,14 @@ import "time"
 // Invariant: a rejected request never changes what users see of a present machine. The row only records the fact,
 // the blocker exists only while the machine is absent, and the next accepted check-in erases the fact.
 
-// NoteBehind records that someone presented a credential that the machine once had. It reports whether the row
+// RecordStaleCredential records that someone presented a credential that the machine once had. It reports whether the row
 // changed. It ignores a machine that checked in recently, so a rejected copy causes no writes while the original runs.
-func (r *Row) NoteBehind(p Policy, now time.Time) (changed bool) {
+func (r *Row) RecordStaleCredential(p Policy, now time.Time) (changed bool) {
 	if r.Deleted != nil || r.LastCheckIn.IsZero() || !r.Reported.BehindSince.IsZero() {
 		return false
 	}
 	// Half of the limit, so that the cause is known by the time the machine counts as absent.
-	if now.Sub(r.LastCheckIn) <= p.For(r.Reported.Interval).Silence()/2 {
+	if now.Sub(r.LastCheckIn) <= p.WithOwnInterval(r.Reported.Interval).AbsenceTimeout()/2 {
 		return false
 	}
 	r.Reported.BehindSince = now.UTC()

@@ -31,30 +31,30 @@ func (r *Row) allBlockers() []wire.Blocker {
 	return all
 }
 
-// BlockerCodes returns the codes under which a store indexes the machine. They can repeat. ShowsBlocker says
+// BlockerCodes returns the codes under which a store indexes the machine. They can repeat. BlockerApplies says
 // which of them count.
 func (r *Row) BlockerCodes() (codes []string) {
 	for _, b := range r.allBlockers() {
 		codes = append(codes, b.Code)
 	}
 	if wire.SessionCountsOf(r.Reported.Facts) != (wire.SessionCounts{}) {
-		codes = append(codes, TermSessions)
+		codes = append(codes, SessionsIndexCode)
 	}
 	return codes
 }
 
-// TermSessions is indexed like the code of a blocker, so that the stores can find machines with waiting or unread sessions.
+// SessionsIndexCode is indexed like the code of a blocker, so that the stores can find machines with waiting or unread sessions.
 // It is not a blocker, and no count of blockers includes it.
-const TermSessions = "#sessions"
+const SessionsIndexCode = "#sessions"
 
-// ShowsBlocker reports whether a code of BlockerCodes applies to a machine with this presence.
-func ShowsBlocker(code, presence string) bool {
+// BlockerApplies reports whether a code of BlockerCodes applies to a machine with this presence.
+func BlockerApplies(code, presence string) bool {
 	return presence == wire.Absent || !slices.Contains(CausesOfAbsence, code)
 }
 
 // CausesOfAbsence lists the blockers that the plane derives from the other requests of a machine that cannot check in.
 var CausesOfAbsence = []string{wire.ConcernBehind, wire.ConcernMTLS}
 
-func (r *Row) blockers(presence string) []wire.Blocker {
-	return slices.DeleteFunc(r.allBlockers(), func(b wire.Blocker) bool { return !ShowsBlocker(b.Code, presence) })
+func (r *Row) applicableBlockers(presence string) []wire.Blocker {
+	return slices.DeleteFunc(r.allBlockers(), func(b wire.Blocker) bool { return !BlockerApplies(b.Code, presence) })
 }

@@ -7,11 +7,11 @@ import (
 
 func TestAddressWithControlCharacterIsRemoved(t *testing.T) { // R18
 	for _, s := range []string{"disk of 192.0.2.7 is full", "disk of 192.0.\x002.7 is full", "disk of 192.\u200b0.2.7 is full"} {
-		if got := text(s, nil); strings.Contains(got, "192.0.2.7") || !strings.HasPrefix(got, "disk of ") {
+		if got := sanitizeText(s, nil); strings.Contains(got, "192.0.2.7") || !strings.HasPrefix(got, "disk of ") {
 			t.Errorf("%q became %q", s, got)
 		}
 	}
-	if got := clean("a\n"+strings.Repeat("é", 10), 5, nil); got != "a ééé" {
+	if got := sanitize("a\n"+strings.Repeat("é", 10), 5, nil); got != "a ééé" {
 		t.Errorf("got %q", got)
 	}
 }
@@ -28,7 +28,7 @@ func TestReportedTextKeepsOnlyAddressesInOwnURLs(t *testing.T) { // R18
 		"https://192.0.2.7 https://192.0.2.1:8443":                     "https://[address] https://192.0.2.1:8443",
 		"https://https://192.0.2.7":                                    "https://https://[address]",
 	} {
-		if got := text(in, own); got != want {
+		if got := sanitizeText(in, own); got != want {
 			t.Errorf("%q became %q, want %q", in, got, want)
 		}
 	}
@@ -38,7 +38,7 @@ func FuzzRedactExcept(f *testing.F) { // R18
 	const plane = "https://192.0.2.1:8443"
 	f.Add("cannot reach " + plane + "/x: dial tcp")
 	f.Fuzz(func(t *testing.T, s string) {
-		got := redactExcept(s+" 198.51.100.7 "+s, func(url string) bool { return url == plane })
+		got := redactAddresses(s+" 198.51.100.7 "+s, func(url string) bool { return url == plane })
 		if strings.Contains(got, " 198.51.100.7 ") && !strings.Contains(s, "198.51.100.7") {
 			t.Errorf("%q kept the address", s)
 		}

@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/text/redact"
 )
 
-// facts makes the facts that a machine reported safe to store (R18, R44). It drops a fact with a bad key or an
+// sanitizeFacts makes the facts that a machine reported safe to store (R18, R44). It drops a fact with a bad key or an
 // empty value, and those beyond the limit. The keys are visited in order, so the same report always gives the same
 // result.
-func facts(reported map[string]string) map[string]string {
+func sanitizeFacts(reported map[string]string) map[string]string {
 	kept := map[string]string{}
 	custom := 0
 	for _, key := range slices.Sorted(maps.Keys(reported)) {
-		value := factValue(key, reported[key])
+		value := sanitizeFactValue(key, reported[key])
 		if value == "" || wire.CheckName(key) != nil || redact.LooksLikeAddress(key) {
 			continue
 		}
@@ -37,14 +37,14 @@ func facts(reported map[string]string) map[string]string {
 	return kept
 }
 
-func factValue(key, value string) string {
+func sanitizeFactValue(key, value string) string {
 	switch {
 	case key == wire.FactKernel && isKernelRelease(value):
 		return value
 	case key == wire.FactHostname && redact.LooksLikeAddress(value):
 		return redact.Placeholder
 	}
-	return clean(value, wire.MaxFactValue, nil)
+	return sanitize(value, wire.MaxFactValue, nil)
 }
 
 var kernelRelease = regexp.MustCompile(`^[2-9]\.[0-9]{1,2}\.[0-9][0-9A-Za-z._+~-]{0,60}$`)
@@ -60,7 +60,7 @@ func isKernelRelease(s string) bool {
 // RecordFacts stores the facts that came with the result of an order, and reports whether the row must be written. It
 // then forgets the digest of the last body, because the row no longer matches that body.
 func (r *Row) RecordFacts(reported map[string]string) bool {
-	received := facts(reported)
+	received := sanitizeFacts(reported)
 	if received == nil || maps.Equal(received, r.Reported.Facts) {
 		return false
 	}

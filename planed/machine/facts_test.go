@@ -26,7 +26,7 @@ func TestFactsLoseAddressesButNotKernelReleases(t *testing.T) { // R18, R44
 		{"192.0.2.7", "up", ""},
 		{"a b", "c", ""},
 	} {
-		if got := facts(map[string]string{c.key: c.value})[c.key]; got != c.want {
+		if got := sanitizeFacts(map[string]string{c.key: c.value})[c.key]; got != c.want {
 			t.Errorf("%s=%q became %q, want %q", c.key, c.value, got, c.want)
 		}
 	}
@@ -37,7 +37,7 @@ func TestCustomFactsDoNotCrowdOutBuiltInOnes(t *testing.T) {
 	for i := range 100 {
 		reported[fmt.Sprint("a", i)] = "x"
 	}
-	if got := facts(reported); len(got) != wire.MaxCustomFacts+1 || got[wire.FactKernel] == "" {
+	if got := sanitizeFacts(reported); len(got) != wire.MaxCustomFacts+1 || got[wire.FactKernel] == "" {
 		t.Errorf("facts(reported): got %v, want the kernel and a full set of custom facts", got)
 	}
 }

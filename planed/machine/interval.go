@@ -43,26 +43,26 @@ func (r *Row) setLabels(labels map[string]string) {
 	}
 }
 
-// For returns the policy for a machine with this own interval. An own interval that is shorter than the plane's has
+// WithOwnInterval returns the policy for a machine with this own interval. An own interval that is shorter than the plane's has
 // no effect.
-func (p Policy) For(own OwnInterval) Policy {
+func (p Policy) WithOwnInterval(own OwnInterval) Policy {
 	if own == 0 {
 		return p
 	}
 
 	interval := own.Duration()
-	mine := Pace{Interval: max(interval, p.Current()), Longest: max(interval, p.Longest())}
+	mine := Pace{Interval: max(interval, p.CurrentInterval()), LongestInterval: max(interval, p.LongestInterval())}
 	if shared := p.pace(); shared != nil {
 		mine.AbsentBefore, mine.Grace = shared.AbsentBefore, shared.Grace
 	}
 
 	// The cutoffs were computed for the plane's limit. A machine with a longer one was present for longer.
-	silence := p.SilenceAt(interval)
+	silence := p.AbsenceTimeoutFor(interval)
 	if earliest := mine.AbsentBefore.At.Add(-silence); earliest.Before(mine.AbsentBefore.Check) {
 		mine.AbsentBefore.Check = earliest
 	}
 
-	mine.Grace.Check = mine.Grace.Check.Add(-max(0, silence-p.Silence()))
-	p.own = &mine
+	mine.Grace.Check = mine.Grace.Check.Add(-max(0, silence-p.AbsenceTimeout()))
+	p.ownPace = &mine
 	return p
 }

@@ -30,17 +30,17 @@ type CloneDetector struct {
 const cloneSwitches = 3
 
 // chain identifies a chain of check-ins (see CloneDetector) by its latest check-in. The zero value means that no check-in has arrived.
-type chain struct{ run, mark, echo uint64 }
+type chain struct{ instanceHash, mark, echo uint64 }
 
 func (c chain) isContinuedBy(run, echo uint64) bool {
-	return c.run == run && echo != 0 && (echo == c.mark || echo == c.echo)
+	return c.instanceHash == run && echo != 0 && (echo == c.mark || echo == c.echo)
 }
 
 // Observe records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
 // response (see CloneDetector). Observe reports whether two machines appear to share the identity.
 func (d *CloneDetector) Observe(run, echo string, given []byte) bool {
-	r, e := sum(run), sum(echo)
-	now := chain{r, sum(given), e}
+	r, e := fnvHash(run), fnvHash(echo)
+	now := chain{r, fnvHash(given), e}
 	switch {
 	case d.latest.isContinuedBy(r, e):
 		d.latest = now
@@ -55,8 +55,8 @@ func (d *CloneDetector) Observe(run, echo string, given []byte) bool {
 	}
 }
 
-// sum is the FNV-1a hash of s, or 0 if s is empty.
-func sum[T string | []byte](s T) uint64 {
+// fnvHash is the FNV-1a hash of s, or 0 if s is empty.
+func fnvHash[T string | []byte](s T) uint64 {
 	if len(s) == 0 {
 		return 0
 	}
@@ -70,21 +70,21 @@ func sum[T string | []byte](s T) uint64 {
 // Sequence tracks the sequence numbers of a machine's check-ins, to detect check-ins that arrive out of order. A
 // store need not persist it.
 type Sequence struct {
-	run  uint64 // hash of the agentd process's instance ID
-	seq  uint64 // sequence number of the last check-in that arrived in order
-	late uint64 // sequence number of the last out-of-order check-in; reset to 0 when seq changes
+	instanceHash uint64 // hash of the agentd process's instance ID
+	seq          uint64 // sequence number of the last check-in that arrived in order
+	lateSeq      uint64 // sequence number of the last out-of-order check-in; reset to 0 when seq changes
 }
 
-// Late records an accepted check-in and reports whether it arrived after a newer check-in from the same agentd
+// ObserveLate records an accepted check-in and reports whether it arrived after a newer check-in from the same agentd
 // process. Repeating the call for the same check-in gives the same result.
 //
 // A single check-in with a lower number than the newest one is assumed to be delayed. If the next check-in continues
 // upwards from that lower number (say 9, then 4, then 5), it is not late: the machine was reverted to a memory
 // snapshot and is counting on from there.
-func (s *Sequence) Late(run string, seq uint64) bool {
-	r := sum(run)
-	if s.run == r && seq < s.seq && (s.late == 0 || seq <= s.late) {
-		s.late = seq
+func (s *Sequence) ObserveLate(run string, seq uint64) bool {
+	r := fnvHash(run)
+	if s.instanceHash == r && seq < s.seq && (s.lateSeq == 0 || seq <= s.lateSeq) {
+		s.lateSeq = seq
 		return true
 	}
 	*s = Sequence{r, seq, 0}

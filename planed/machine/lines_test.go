@@ -118,7 +118,7 @@ func TestSequenceDistinguishesLateCheckInFromSnapshot(t *testing.T) { // R12, R2
 		{"a", 3, true}, {"a", 3, true}, {"a", 4, false}, {"a", 4, false}, {"a", 5, false}, // reverted to a snapshot; each check-in arrives twice
 		{"b", 1, false}, {"b", 2, false}, // a restart
 	} {
-		if got := s.Late(c.run, c.seq); got != c.late {
+		if got := s.ObserveLate(c.run, c.seq); got != c.late {
 			t.Errorf("step %d, check %d of run %s: late is %v", i, c.seq, c.run, got)
 		}
 	}

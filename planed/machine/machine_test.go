@@ -14,7 +14,7 @@ var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 func newRow(t *testing.T) (*Row, secret.Digest) {
 	t.Helper()
 	d := secret.New("fm_").Digest()
-	r, ev := New(wire.NewMachineID(), Admission{By: By{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: d}, t0)
+	r, ev := New(wire.NewMachineID(), Admission{By: Requester{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: d}, t0)
 	if len(ev) != 1 || ev[0].Action != "machine.admit" {
 		t.Fatalf(`New: got %v, want 1 entry and ev[0].Action = "machine.admit"`, ev)
 	}
@@ -24,7 +24,7 @@ func newRow(t *testing.T) (*Row, secret.Digest) {
 // hear sends a check-in with a unique digest of its body.
 func hear(t *testing.T, r *Row, d secret.Digest, seq uint64, at time.Time, b wire.CheckBody) CheckInOutcome {
 	t.Helper()
-	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, Digest: [16]byte{byte(seq), 1}, At: at}, &b)
+	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Header: wire.CheckHeader{Instance: "a", Seq: seq}, BodyDigest: [16]byte{byte(seq), 1}, At: at}, &b)
 }
 
 func body(said string, blockers ...wire.Blocker) wire.CheckBody {
@@ -44,7 +44,7 @@ func TestSilenceIsLongerForLongerIntervals(t *testing.T) { // R9
 		{Policy{Interval: time.Second, TestFloor: time.Second, TestSilence: time.Second}, 4 * time.Second},
 		{Policy{Interval: 30 * time.Second, TestFloor: time.Second}, 62 * time.Second},
 	} {
-		if got := c.p.Silence(); got != c.want {
+		if got := c.p.AbsenceTimeout(); got != c.want {
 			t.Errorf("%+v: %s, want %s", c.p, got, c.want)
 		}
 	}
@@ -54,7 +54,7 @@ func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
 	p := Policy{Interval: 30 * time.Second}
 	alive := t0.Add(time.Hour)
 	opened := alive.Add(time.Hour) // an outage of one hour
-	e := Epoch{Opened: opened, Alive: alive}
+	e := Epoch{OpenedAt: opened, LastAliveAt: alive}
 	for _, c := range []struct {
 		name string
 		last time.Time
@@ -73,13 +73,13 @@ func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
 		}
 	}
 
-	if got, _ := p.Presence(t0, t0.Add(3*time.Minute), Epoch{Opened: t0.Add(-time.Hour)}); got != wire.Absent {
+	if got, _ := p.Presence(t0, t0.Add(3*time.Minute), Epoch{OpenedAt: t0.Add(-time.Hour)}); got != wire.Absent {
 		t.Error("a new store must not make a machine present:", got)
 	}
 }
 
 func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0.Add(-time.Hour)}
+	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0.Add(-time.Hour)}
 	r, d := newRow(t)
 	state := func(now time.Time) string { return r.View(p, e, now).Lifecycle.State }
 	if got := state(t0); got != wire.LifecycleNever {
@@ -121,7 +121,7 @@ func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 }
 
 func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0}
+	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0}
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}})
 	if v := r.View(p, e, t0); v.Readiness.State != wire.ReadinessUnknown || v.Accepting {
@@ -153,7 +153,7 @@ func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 }
 
 func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
-	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0}
+	p, e := Policy{Interval: 30 * time.Second}, Epoch{OpenedAt: t0}
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "disk_floor"}))
 	own := body(wire.ReportedRunning, wire.Blocker{Code: "listener_unusable", Severity: wire.SeverityWarn})
@@ -184,13 +184,13 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	b.Version = strings.Repeat("9", 1000)
 	b.BootID = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
-	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWord || r.Reported.Boot != "[address]" {
+	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWordLen || r.Reported.Boot != "[address]" {
 		t.Errorf(`got %d, %d, Reported.Boot %q; want len(r.Reported.Blockers) = %v, len(r.Reported.Version) = %v and Reported.Boot = "[address]"`,
-			len(r.Reported.Blockers), len(r.Reported.Version), r.Reported.Boot, maxBlockers, maxWord)
+			len(r.Reported.Blockers), len(r.Reported.Version), r.Reported.Boot, maxBlockers, maxWordLen)
 	}
 
 	x := r.Reported.Blockers[0]
-	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText ||
+	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxTextLen ||
 		strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {
 		t.Errorf("blocker: got %+v, want a cleaned code, detail and remedy, with severity block", x)
 	}
@@ -221,13 +221,13 @@ func FuzzSuggestedName(f *testing.F) {
 func TestTombstoneDropsReportedData(t *testing.T) { // R23
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, body(wire.ReportedRunning, wire.Blocker{Code: "x", Detail: "y"}))
-	if _, err := r.Label(By{Owner: true}, map[string]string{"a": "b"}, nil, t0); err != nil {
+	if _, err := r.Label(Requester{IsOwner: true}, map[string]string{"a": "b"}, nil, t0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Delete(By{Actor: "person:dana", Owner: true}, t0); err != nil {
+	if _, err := r.Delete(Requester{Actor: "person:dana", IsOwner: true}, t0); err != nil {
 		t.Fatal(err)
 	}
-	if r.Labels != nil || r.Reported.Version != "" || len(r.Reported.Blockers) != 0 || !r.Installation.IsZero() || r.Gone() == nil {
+	if r.Labels != nil || r.Reported.Version != "" || len(r.Reported.Blockers) != 0 || !r.Installation.IsZero() || r.DeletedView() == nil {
 		t.Errorf("tombstone: got %+v, want no labels or reported data", r)
 	}
 }
@@ -241,7 +241,7 @@ func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 	} {
 		// The clock jumps after an hour.
 		before, after := t0.Add(time.Hour), t0.Add(time.Hour+time.Second+step)
-		e := Epoch{Opened: t0}.afterParts(before, after.Sub(before), time.Second)
+		e := Epoch{OpenedAt: t0}.afterElapsed(before, after.Sub(before), time.Second)
 		present, silent := before.Add(-20*time.Second), before.Add(-30*time.Minute)
 		for _, c := range []struct {
 			what string
@@ -263,12 +263,12 @@ func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 }
 
 func TestSmallClockCorrectionDoesNotCountAsRestart(t *testing.T) {
-	e := Epoch{Opened: t0}
-	if got := e.afterParts(t0, time.Hour+5*time.Second, time.Hour); got != e {
+	e := Epoch{OpenedAt: t0}
+	if got := e.afterElapsed(t0, time.Hour+5*time.Second, time.Hour); got != e {
 		t.Errorf("afterParts: got %+v, want %+v", got, e)
 	}
 	now := time.Now()
-	if got := e.After(now, now.Add(48*time.Hour)); got != e {
+	if got := e.AfterClockJump(now, now.Add(48*time.Hour)); got != e {
 		t.Errorf("After: got %+v, want %+v", got, e)
 	}
 }

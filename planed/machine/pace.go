@@ -5,9 +5,9 @@ import "time"
 // Pace holds the current check-in interval and the adjustments that keep machines' presence accurate under
 // changing load. A checkinterval.Pacer recomputes it while the plane runs. A published Pace is immutable.
 type Pace struct {
-	Interval time.Duration // the interval that this plane sends to machines
-	Longest  time.Duration // the longest interval that a machine may still be using
-	// AbsentBefore prevents absent machines from appearing present again when the timeout (Policy.Silence) is raised.
+	Interval        time.Duration // the interval that this plane sends to machines
+	LongestInterval time.Duration // the longest interval that a machine may still be using
+	// AbsentBefore prevents absent machines from appearing present again when the timeout (Policy.AbsenceTimeout) is raised.
 	// AbsentBefore.At is when the timeout was raised. Machines that last checked in before AbsentBefore.Check had already
 	// timed out.
 	AbsentBefore Cutoff
@@ -25,8 +25,8 @@ type Cutoff struct {
 	At    time.Time `json:"at"`
 }
 
-// adjust applies p.AbsentBefore and p.Grace to "end", the time at which a machine would otherwise become absent.
-func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time {
+// adjustAbsentAt applies p.AbsentBefore and p.Grace to "end", the time at which a machine would otherwise become absent.
+func (p *Pace) adjustAbsentAt(end, last, now time.Time, silence time.Duration) time.Time {
 	// Ignore p.AbsentBefore if it lies in the future. The clock was then set back, and even new check-ins would look too
 	// old.
 	if last.Before(p.AbsentBefore.Check) && now.After(p.AbsentBefore.At) {
@@ -43,25 +43,25 @@ func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time
 
 // pace returns the current Pace, or nil if the interval is fixed.
 func (p Policy) pace() *Pace {
-	if p.own != nil || p.Live == nil {
-		return p.own
+	if p.ownPace != nil || p.LivePace == nil {
+		return p.ownPace
 	}
-	return p.Live.Load()
+	return p.LivePace.Load()
 }
 
-// Current returns the interval that the plane sends to machines.
-func (p Policy) Current() time.Duration {
+// CurrentInterval returns the interval that the plane sends to machines.
+func (p Policy) CurrentInterval() time.Duration {
 	if pace := p.pace(); pace != nil {
 		return pace.Interval
 	}
 	return p.Interval
 }
 
-// Longest returns the longest interval that a machine may still be using. It exceeds Current after the
+// LongestInterval returns the longest interval that a machine may still be using. It exceeds CurrentInterval after the
 // interval has shrunk, because a machine learns the new interval only at its next check-in.
-func (p Policy) Longest() time.Duration {
+func (p Policy) LongestInterval() time.Duration {
 	if pace := p.pace(); pace != nil {
-		return pace.Longest
+		return pace.LongestInterval
 	}
 	return p.Interval
 }

@@ -2,13 +2,13 @@ package machine
 
 import "fleet.example/fleet/core/protocol/wire"
 
-// plugins returns the reported plugins that are safe to store.
-func plugins(reported []wire.MachinePlugin) (kept []wire.MachinePlugin) {
+// sanitizePlugins returns the reported plugins that are safe to store.
+func sanitizePlugins(reported []wire.MachinePlugin) (kept []wire.MachinePlugin) {
 	for _, p := range reported {
-		if len(kept) == wire.MaxPlugins || !p.Valid() || Word(p.Name) != p.Name {
+		if len(kept) == wire.MaxPlugins || !p.Valid() || SanitizeWord(p.Name) != p.Name {
 			continue
 		}
-		if Word(p.Version) != p.Version { // fleet compares versions, so an altered version is worse than none
+		if SanitizeWord(p.Version) != p.Version { // fleet compares versions, so an altered version is worse than none
 			p.Version = ""
 		}
 		kept = append(kept, p)

@@ -15,7 +15,7 @@ func TestReportedPluginsAreLimited(t *testing.T) { // R18
 		{Name: "probe-b", SHA256: "192.0.2.1"},
 		{Name: "probe-c", Version: "192.0.2.1", SHA256: good.SHA256},
 	}
-	kept := plugins(append(reported, slices.Repeat([]wire.MachinePlugin{good}, wire.MaxPlugins)...))
+	kept := sanitizePlugins(append(reported, slices.Repeat([]wire.MachinePlugin{good}, wire.MaxPlugins)...))
 	if len(kept) != wire.MaxPlugins || kept[0].String() != "probe-c" || kept[1] != good {
 		t.Errorf("got %v", kept)
 	}

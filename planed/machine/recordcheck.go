@@ -16,50 +16,50 @@ import (
 // off. The check-in is still accepted, because the text is only for display.
 const (
 	maxBlockers = wire.MaxBlockers
-	maxWord     = 64
-	maxText     = wire.MaxBlockerText
+	maxWordLen  = 64
+	maxTextLen  = wire.MaxBlockerText
 )
 
 // CheckIn is one check-in as the plane received it.
 type CheckIn struct {
-	Presented Proof
-	Mark      wire.CheckHeader
-	Digest    [16]byte // digest of the exact bytes of the body
-	Given     [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
-	At        time.Time
-	// Short is true for a wire.ShortCheck. Only the start of Digest is then known, and only the start of Given is sent.
-	Short bool
-	// Two is true if two machines appear to share this identity (see CloneDetector). Late is true if the check-in arrived
+	Presented  PresentedCredential
+	Header     wire.CheckHeader
+	BodyDigest [16]byte // digest of the exact bytes of the body
+	NextMark   [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
+	At         time.Time
+	// IsShort is true for a wire.ShortCheck. Only the start of BodyDigest is then known, and only the start of NextMark is sent.
+	IsShort bool
+	// CloneDetected is true if two machines appear to share this identity (see CloneDetector). IsLate is true if the check-in arrived
 	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
-	Two, Late bool
-	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the
+	CloneDetected, IsLate bool
+	// GateVersion is the version of the presented gate token, 0 for none. GateRetiring is true if the
 	// plane will soon refuse this version.
-	Gate     int64
-	Retiring bool
-	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
+	GateVersion  int64
+	GateRetiring bool
+	// TargetVersions holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
 	// other times. If a check-in reports a different version, that counts as a use of the old version. RollingBack is set
 	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
 	// no update, so its check-ins do not count as uses.
-	Wanted, RollingBack Versions
-	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
-	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
-	OwnURL func(url string) bool
+	TargetVersions, RollingBack MaterialVersions
+	// IsOwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
+	// (R18), except in such URLs. If IsOwnURL is nil, the plane removes all addresses.
+	IsOwnURL func(url string) bool
 }
 
-// HasBody reports whether the check-in's body is the one with this digest.
-func (c *CheckIn) HasBody(digest BodyDigest) bool {
-	if c.Short {
-		return wire.ShortDigest(c.Digest[:]) == wire.ShortDigest(digest[:])
+// MatchesBody reports whether the check-in's body is the one with this digest.
+func (c *CheckIn) MatchesBody(digest BodyDigest) bool {
+	if c.IsShort {
+		return wire.ShortDigest(c.BodyDigest[:]) == wire.ShortDigest(digest[:])
 	}
-	return c.Digest == digest
+	return c.BodyDigest == digest
 }
 
-// GivenMark returns the mark of the plane's response.
-func (c *CheckIn) GivenMark() []byte {
-	if c.Short {
-		return c.Given[:wire.ShortMarkLen]
+// NextMarkBytes returns the mark of the plane's response.
+func (c *CheckIn) NextMarkBytes() []byte {
+	if c.IsShort {
+		return c.NextMark[:wire.ShortMarkLen]
 	}
-	return c.Given[:]
+	return c.NextMark[:]
 }
 
 // CheckInOutcome is the result of RecordCheckIn.
@@ -72,30 +72,30 @@ type CheckInOutcome struct {
 // RecordCheckIn applies a check-in to the row. If the check-in arrived out of order, RecordCheckIn records only the use of the
 // credential and any evidence of a clone (R12).
 func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
-	validity, events, changed := r.Use(c.Presented, c.At)
+	validity, events, changed := r.RecordUse(c.Presented, c.At)
 	h := CheckInOutcome{Validity: validity, Events: events, Changed: changed}
 	if validity != machinecred.Current && validity != machinecred.Next {
 		return h
 	}
 
-	if c.Two && !r.CloneSuspected {
+	if c.CloneDetected && !r.CloneSuspected {
 		r.CloneSuspected, h.Changed = true, true
 		h.Events = append(h.Events, r.event(c.At, r.actor(), "machine.clone_suspected", nil))
 	}
 
-	if c.Late {
+	if c.IsLate {
 		return h
 	}
 
-	same := r.Reported.Instance == c.Mark.Instance && r.Reported.Digest == c.Digest && r.Reported.Said != ""
-	if r.Reported.Instance != c.Mark.Instance {
+	same := r.Reported.Instance == c.Header.Instance && r.Reported.Digest == c.BodyDigest && r.Reported.Said != ""
+	if r.Reported.Instance != c.Header.Instance {
 		r.Reported.Stale = !r.Reported.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
 
-	r.Reported.Instance, r.Reported.Seq = c.Mark.Instance, c.Mark.Seq
+	r.Reported.Instance, r.Reported.Seq = c.Header.Instance, c.Header.Seq
 	r.LastCheckIn = c.At
-	if r.Gate != c.Gate {
-		r.Gate, h.Changed = c.Gate, true
+	if r.GateVersion != c.GateVersion {
+		r.GateVersion, h.Changed = c.GateVersion, true
 	}
 
 	if wanted := r.wantedInterval(); r.Reported.Interval != wanted {
@@ -106,15 +106,15 @@ func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	}
 
 	h.Changed = true
-	r.Reported.Digest = c.Digest
+	r.Reported.Digest = c.BodyDigest
 	r.Reported.BehindSince = time.Time{}
 	r.Reported.NoMTLSSince = time.Time{}
 	r.Versions = versionsOf(body.HaveMaterial)
 	before := r.Reported
 	r.copyReport(c, body)
 
-	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
-	r.answer(body.EchoedRequests)
+	h.Events = append(h.Events, r.changeEvents(&before, c.At)...)
+	r.clearEchoedRequests(body.EchoedRequests)
 	if ev := r.adoptName(body.Name, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
@@ -133,7 +133,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	if b.Lifecycle.State == wire.ReportedStopping {
 		said = wire.ReportedStopping
 		if b.Lifecycle.Reason != nil {
-			reason = stopReason(*b.Lifecycle.Reason)
+			reason = sanitizeStopReason(*b.Lifecycle.Reason)
 		}
 	}
 
@@ -142,33 +142,33 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 
 	t.Said, t.Reason = said, reason
-	if Word(b.BootID) != t.Boot { // two copies of a disk also count alike
+	if SanitizeWord(b.BootID) != t.Boot { // two copies of a disk also count alike
 		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
 	}
 	if b.Boots != 0 {
 		t.Boots = b.Boots
 	}
 
-	t.Boot, t.Proxy = Word(b.BootID), b.Proxy
-	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
+	t.Boot, t.Proxy = SanitizeWord(b.BootID), b.Proxy
+	t.Version, t.OS, t.Arch, t.CheckURL = SanitizeWord(b.Version), SanitizeWord(b.OS), SanitizeWord(b.Arch), sanitizeText(b.CheckURL, c.IsOwnURL)
 	if b.Scope != "" {
-		t.Scope = Word(b.Scope)
+		t.Scope = SanitizeWord(b.Scope)
 	}
 	if b.ServiceManager != "" {
-		t.ServiceManager = Word(b.ServiceManager)
+		t.ServiceManager = SanitizeWord(b.ServiceManager)
 	}
 
-	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
-	t.tellSigners(b)
-	t.Releases = releases(b.Releases)
-	t.Former = releases(b.FormerReleases)
+	t.Capacity, t.Answers = validCapacity(b.Capacity), supportedFeatures(b.Answers)
+	t.recordSigners(b)
+	t.Releases = sanitizeReleases(b.Releases)
+	t.Former = sanitizeReleases(b.FormerReleases)
 	t.FormerID = ""
 	if wire.IsMachineID(b.FormerID) {
 		t.FormerID = b.FormerID
 	}
-	t.Plugins = plugins(b.Plugins)
+	t.Plugins = sanitizePlugins(b.Plugins)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
-		t.Facts = facts(b.Facts)
+		t.Facts = sanitizeFacts(b.Facts)
 	}
 
 	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
@@ -183,9 +183,9 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 				found = append(found, old)
 			}
 		}
-		t.Blockers = blockers(t.Blockers, found, now, c.OwnURL)
+		t.Blockers = sanitizeBlockers(t.Blockers, found, now, c.IsOwnURL)
 	} else if b.Readiness != nil {
-		t.Blockers = blockers(t.Blockers, b.Readiness.Blockers, now, c.OwnURL)
+		t.Blockers = sanitizeBlockers(t.Blockers, b.Readiness.Blockers, now, c.IsOwnURL)
 		t.ProbedAt, t.Stale = now, false
 	}
 
@@ -194,8 +194,8 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	}
 }
 
-// capacity returns c, or nil if c has an impossible value.
-func capacity(c *wire.Capacity) *wire.Capacity {
+// validCapacity returns c, or nil if c has an impossible value.
+func validCapacity(c *wire.Capacity) *wire.Capacity {
 	const most = 1 << 20
 	if c == nil || min(c.CPUs, c.Sessions, c.Orders) < 0 || max(c.CPUs, c.Sessions, c.Orders) > most ||
 		c.Load < 0 || c.Load > most || min(c.MemoryBytes, c.DiskBytes) < 0 {
@@ -204,8 +204,8 @@ func capacity(c *wire.Capacity) *wire.Capacity {
 	return c
 }
 
-// answers filters the request kinds and features that an agent reports, and keeps those that this plane supports.
-func answers(reported []string) (known []string) {
+// supportedFeatures filters the request kinds and features that an agent reports, and keeps those that this plane supports.
+func supportedFeatures(reported []string) (known []string) {
 	for _, kind := range wire.AgentFeatures {
 		if slices.Contains(reported, kind) {
 			known = append(known, kind)
@@ -214,8 +214,8 @@ func answers(reported []string) (known []string) {
 	return known
 }
 
-// stopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).
-func stopReason(s string) string {
+// sanitizeStopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).
+func sanitizeStopReason(s string) string {
 	switch s {
 	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonHandoff,
 		wire.ReasonSignal, wire.ReasonReboot, wire.ReasonUninstall, wire.ReasonRevoked:
@@ -224,8 +224,8 @@ func stopReason(s string) string {
 	return wire.ReasonSignal
 }
 
-// blockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its Since time.
-func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
+// sanitizeBlockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its Since time.
+func sanitizeBlockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
 	since := make(map[string]*wire.Time, len(old))
 	for _, b := range old {
 		since[b.DedupKey()] = b.Since
@@ -237,7 +237,7 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 
 	set := make([]wire.Blocker, 0, len(found))
 	for _, f := range found {
-		b := wire.Blocker{Code: Code(f.Code), Severity: f.Severity, Detail: text(f.Detail, ownURL), Remedy: text(f.Remedy, ownURL), Since: wire.TimeOf(now)}
+		b := wire.Blocker{Code: SanitizeCode(f.Code), Severity: f.Severity, Detail: sanitizeText(f.Detail, ownURL), Remedy: sanitizeText(f.Remedy, ownURL), Since: wire.TimeOf(now)}
 		if b.Severity != wire.SeverityWarn {
 			b.Severity = wire.SeverityBlock
 		}
@@ -250,8 +250,8 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 	return set
 }
 
-// answer clears each pending request whose exact timestamp the machine has echoed back (R16).
-func (r *Row) answer(echo wire.Requests) {
+// clearEchoedRequests clears each pending request whose exact timestamp the machine has echoed back (R16).
+func (r *Row) clearEchoedRequests(echo wire.Requests) {
 	clear := func(at *time.Time, echo *time.Time) {
 		if echo != nil && !at.IsZero() && at.Equal(*echo) {
 			*at = time.Time{}
@@ -259,21 +259,21 @@ func (r *Row) answer(echo wire.Requests) {
 	}
 
 	if echo.Logs != nil {
-		r.AnswerLogs(*echo.Logs)
+		r.ClearLogRequest(*echo.Logs)
 	}
 
-	clear(&r.Asked.Probe, echo.Probe)
+	clear(&r.Pending.Probe, echo.Probe)
 	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
 	// ignore the kind and only rotate their secret.
-	if r.Credential.There() {
-		pending := !r.Asked.Rotate.IsZero()
-		clear(&r.Asked.Rotate, echo.Rotate)
+	if r.Credential.HasRequestedKind() {
+		pending := !r.Pending.Rotate.IsZero()
+		clear(&r.Pending.Rotate, echo.Rotate)
 		isReplaced := !r.IssuedAt.Before(r.RevivedAt) // whoever holds the revived credential can send the echo
-		if pending && r.Asked.Rotate.IsZero() && isReplaced {
+		if pending && r.Pending.Rotate.IsZero() && isReplaced {
 			r.RevivedAt = time.Time{}
 		}
-		if r.Asked.Rotate.IsZero() {
-			r.Credential.Keys.Toward = machinecred.NoKind
+		if r.Pending.Rotate.IsZero() {
+			r.Credential.Keys.RequestedKind = machinecred.NoKind
 		}
 	}
 }
@@ -332,12 +332,12 @@ func trimEdge(s string) string {
 	return s
 }
 
-// text sanitizes free-form text from a machine for storage and display.
-func text(s string, ownURL func(string) bool) string { return clean(s, maxText, ownURL) }
+// sanitizeText sanitizes free-form text from a machine for storage and display.
+func sanitizeText(s string, ownURL func(string) bool) string { return sanitize(s, maxTextLen, ownURL) }
 
-// clean makes text safe to display and truncates it to limit characters. It removes control characters, which
+// sanitize makes text safe to display and truncates it to limit characters. It removes control characters, which
 // could move a terminal's cursor. It also removes network addresses (R18), except in the plane's own URLs.
-func clean(s string, limit int, ownURL func(string) bool) string {
+func sanitize(s string, limit int, ownURL func(string) bool) string {
 	s = strings.Map(func(c rune) rune {
 		switch {
 		case c == '\n' || c == '\t':
@@ -350,7 +350,7 @@ func clean(s string, limit int, ownURL func(string) bool) string {
 
 	// Replace addresses after removing control characters and before cutting off the
 	// text. Otherwise, an address could be missed.
-	s = redactExcept(s, ownURL)
+	s = redactAddresses(s, ownURL)
 	n := 0
 	for i := range s {
 		if n == limit {
@@ -362,9 +362,9 @@ func clean(s string, limit int, ownURL func(string) bool) string {
 	return s
 }
 
-// redactExcept removes the network addresses from s, except in URLs for which ownURL returns true. The
+// redactAddresses removes the network addresses from s, except in URLs for which ownURL returns true. The
 // exception covers only the scheme, host and port, not the path.
-func redactExcept(s string, ownURL func(string) bool) string {
+func redactAddresses(s string, ownURL func(string) bool) string {
 	const scheme = "https://"
 	var b strings.Builder
 	rest := s // the part of s that is not in b yet
@@ -395,11 +395,11 @@ func redactExcept(s string, ownURL func(string) bool) string {
 	return b.String()
 }
 
-// Code normalizes a blocker code: it converts letters to lower case, keeps digits, "_", "-" and ".", and
+// SanitizeCode normalizes a blocker code: it converts letters to lower case, keeps digits, "_", "-" and ".", and
 // replaces everything else with "_". Only codes from third-party probes contain a dot.
-func Code(s string) string {
-	if len(s) > maxWord {
-		s = s[:maxWord]
+func SanitizeCode(s string) string {
+	if len(s) > maxWordLen {
+		s = s[:maxWordLen]
 	}
 
 	b := []byte(s)
@@ -422,5 +422,5 @@ func Code(s string) string {
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// Word makes a short value safe to store and display.
-func Word(s string) string { return clean(s, maxWord, nil) }
+// SanitizeWord makes a short value safe to store and display.
+func SanitizeWord(s string) string { return sanitize(s, maxWordLen, nil) }

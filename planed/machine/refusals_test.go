@@ -11,7 +11,7 @@ import (
 func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
 	for suspected, want := range map[bool]error{false: nil, true: ErrCloneSuspected} {
 		r := Row{CloneSuspected: suspected}
-		_, err := r.Ask(By{Owner: true}, Request{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
+		_, err := r.AddRequest(Requester{IsOwner: true}, Request{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
@@ -21,9 +21,9 @@ func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
 func TestRestoreDoesNotRotateSuspectedClone(t *testing.T) { // R28
 	for _, cloned := range []bool{false, true} {
 		var r Row
-		_, err := r.Revive(By{Owner: true}, Revival{Rotated: true, Cloned: cloned}, time.Now())
-		if err != nil || r.Asked.Rotate.IsZero() != cloned {
-			t.Errorf("cloned %t: got request %v, error %v", cloned, r.Asked.Rotate, err)
+		_, err := r.Revive(Requester{IsOwner: true}, Revival{Rotated: true, CloneSuspected: cloned}, time.Now())
+		if err != nil || r.Pending.Rotate.IsZero() != cloned {
+			t.Errorf("cloned %t: got request %v, error %v", cloned, r.Pending.Rotate, err)
 		}
 	}
 }
@@ -31,21 +31,21 @@ func TestRestoreDoesNotRotateSuspectedClone(t *testing.T) { // R28
 func TestOnlyExactEchoClearsRequest(t *testing.T) { // R16
 	at := time.Now()
 	for _, off := range []time.Duration{0, -time.Millisecond, time.Millisecond} {
-		r, echo := Row{Asked: Asked{Logs: at, Probe: at, Rotate: at}}, at.Add(off)
-		want := r.Asked
+		r, echo := Row{Pending: PendingRequests{Logs: at, Probe: at, Rotate: at}}, at.Add(off)
+		want := r.Pending
 		if off == 0 {
-			want = Asked{}
+			want = PendingRequests{}
 		}
-		r.answer(wire.Requests{Logs: &echo, Probe: &echo, Rotate: &echo})
-		if r.Asked != want {
-			t.Errorf("echo off by %v: got %+v", off, r.Asked)
+		r.clearEchoedRequests(wire.Requests{Logs: &echo, Probe: &echo, Rotate: &echo})
+		if r.Pending != want {
+			t.Errorf("echo off by %v: got %+v", off, r.Pending)
 		}
 	}
 }
 
 func TestUnknownStopReasonCountsAsSignal(t *testing.T) { // R11
 	for reported, want := range map[string]string{wire.ReasonReboot: wire.ReasonReboot, "other": wire.ReasonSignal} {
-		if got := stopReason(reported); got != want {
+		if got := sanitizeStopReason(reported); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -53,7 +53,7 @@ func TestUnknownStopReasonCountsAsSignal(t *testing.T) { // R11
 
 func TestReportedCodeContainsNoAddress(t *testing.T) { // R18
 	for reported, want := range map[string]string{"acme.down": "acme.down", "192.0.2.7": "unnamed"} {
-		if got := Code(reported); got != want {
+		if got := SanitizeCode(reported); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// releases makes the versions that a machine reported safe to store. It keeps valid ones up to the limit, one for each name.
-func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
+// sanitizeReleases makes the versions that a machine reported safe to store. It keeps valid ones up to the limit, one for each name.
+func sanitizeReleases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 	for _, r := range reported {
 		known := slices.ContainsFunc(kept, func(other wire.MachineRelease) bool { return other.Name == r.Name })
 		if len(kept) < wire.MaxReleases && !known && r.Check() == nil && !r.IsRemoval() {
@@ -21,7 +21,7 @@ func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 
 // RecordReleases is like RecordFacts for wire.OrderReport.Releases.
 func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
-	received := releases(reported)
+	received := sanitizeReleases(reported)
 	if reported == nil || slices.Equal(received, r.Reported.Releases) {
 		return false
 	}

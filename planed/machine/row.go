@@ -44,7 +44,7 @@ type Row struct {
 	NamedBy      NamedBy
 	Labels       map[string]string
 	AdmittedAt   time.Time
-	Advance      Advance
+	Advance      AdvanceAdmission
 	Installation secret.Digest
 	Credential   machinecred.Row
 	IssuedAt     time.Time // when the current generation was admitted or first used
@@ -52,27 +52,27 @@ type Row struct {
 	RevivedAt    time.Time // see Revive; zero once the machine has rotated again
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
 	Reported     Reported
-	Asked        Asked
+	Pending      PendingRequests
 	LastCheckIn  time.Time // zero before the first check-in. Saved with a delay, so a crash can lose the latest value
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
 	BarredAt     time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
 	// CloneSuspected is true if two machines seem to share this identity. A credential rotation or readmission
-	// clears the flag, because afterwards only one of the machines can authenticate. See noteIssued for an exception.
+	// clears the flag, because afterwards only one of the machines can authenticate. See recordIssued for an exception.
 	CloneSuspected bool
-	// Gate is the version of the gate token that was last presented, 0 for none.
-	Gate     int64
-	GateUses Uses
+	// GateVersion is the version of the gate token that was last presented, 0 for none.
+	GateVersion int64
+	GateUses    RetiringUses
 	// Versions contains the versions of the plane's URL and trust roots that the machine last reported.
-	Versions           Versions
-	URLUses, TrustUses Uses
-	Deleted            *Deleted
-	Waiting, Claimed   int // numbers of waiting and claimed orders. Only in memory
+	Versions                     MaterialVersions
+	URLUses, TrustUses           RetiringUses
+	Deleted                      *Deletion
+	WaitingOrders, ClaimedOrders int // numbers of waiting and claimed orders. Only in memory
 }
 
-// Versions contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
+// MaterialVersions contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
 // version is 0 if the machine has none. The machine reports these versions itself. They are not verified,
 // because a false report affects only that machine.
-type Versions struct {
+type MaterialVersions struct {
 	URL   int64 `json:"url,omitempty"`
 	Trust int64 `json:"trust,omitempty"`
 }
@@ -81,29 +81,29 @@ type Versions struct {
 const maxReportedVersion = 1<<31 - 1
 
 // versionsOf extracts the URL and trust-root versions from the version map in a check-in.
-func versionsOf(have map[string]int64) Versions {
+func versionsOf(have map[string]int64) MaterialVersions {
 	bound := func(v int64) int64 {
 		if v < 0 || v > maxReportedVersion {
 			return 0
 		}
 		return v
 	}
-	return Versions{bound(have[wire.MaterialURL]), bound(have[wire.MaterialTrust])}
+	return MaterialVersions{bound(have[wire.MaterialURL]), bound(have[wire.MaterialTrust])}
 }
 
-// Holds returns the version of the given material that the machine last presented.
-func (r *Row) Holds(kind string) int64 {
+// MaterialVersion returns the version of the given material that the machine last presented.
+func (r *Row) MaterialVersion(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
 		return r.Versions.URL
 	case wire.MaterialTrust:
 		return r.Versions.Trust
 	}
-	return r.Gate
+	return r.GateVersion
 }
 
-// UsesOf returns how often, and when, the machine used the old version of a material during its rotation.
-func (r *Row) UsesOf(kind string) Uses {
+// RetiringUsesOf returns how often, and when, the machine used the old version of a material during its rotation.
+func (r *Row) RetiringUsesOf(kind string) RetiringUses {
 	switch kind {
 	case wire.MaterialURL:
 		return r.URLUses
@@ -113,11 +113,11 @@ func (r *Row) UsesOf(kind string) Uses {
 	return r.GateUses
 }
 
-// Uses counts how often a machine has used the version that a rotation is replacing. Like LastCheckIn, it is
+// RetiringUses counts how often a machine has used the version that a rotation is replacing. Like LastCheckIn, it is
 // persisted with a delay.
-type Uses struct {
-	Count int64
-	Last  time.Time // zero if the version has not been used
+type RetiringUses struct {
+	Count  int64
+	LastAt time.Time // zero if the version has not been used
 }
 
 // Reported is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
@@ -145,8 +145,8 @@ type Reported struct {
 	Former      []wire.MachineRelease `json:"former_releases,omitempty"`
 	FormerID    string                `json:"former_id,omitempty"`
 	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check-in
-	BehindSince time.Time             `json:"behind_since,omitzero"`  // see NoteBehind
-	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see noteUnreachable
+	BehindSince time.Time             `json:"behind_since,omitzero"`  // see RecordStaleCredential
+	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see recordMTLSUnreachable
 }
 
 // BodyDigest is the digest of a check-in's body. If it is the same as in the last
@@ -179,30 +179,30 @@ func (d *BodyDigest) UnmarshalText(b []byte) error {
 	return err
 }
 
-// Asked holds the times of requests that the machine has not answered yet (R16).
-type Asked struct {
+// PendingRequests holds the times of requests that the machine has not answered yet (R16).
+type PendingRequests struct {
 	Logs, Rotate, Probe time.Time
 	LogLines            int // number of log lines requested; 0 means wire.DefaultLogLines
 }
 
-// Deleted records when and by whom a machine was deleted.
-type Deleted struct {
+// Deletion records when and by whom a machine was deleted.
+type Deletion struct {
 	At time.Time
 	By string
 }
 
-// By identifies who requests a change. It comes from the authenticated identity and
+// Requester identifies who requests a change. It comes from the authenticated identity and
 // never from the content of a request.
-type By struct {
-	Actor     string // as in the audit log: person:dana, token:ci
-	Person    string // the person, or the owner of the token
-	Owner     bool   // the person has the "owner" role
-	Operator  bool   // the person has the "operator" role
-	Limited   bool   // the person has the "limited" role, and so no right from owning a machine
-	Publishes Publishing
-	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
+type Requester struct {
+	Actor      string // as in the audit log: person:dana, token:ci
+	Person     string // the person, or the owner of the token
+	IsOwner    bool   // the person has the "owner" role
+	IsOperator bool   // the person has the "operator" role
+	IsLimited  bool   // the person has the "limited" role, and so no right from owning a machine
+	Publishes  PublishScope
+	// CreatedAt is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
-	Joined time.Time
+	CreatedAt time.Time
 	// Session is the digest of the caller's login session or token. The store revalidates it inside the write
 	// transaction, in case it has just been revoked. It is zero for planed commands run on the plane's host.
 	Session secret.Digest
@@ -211,23 +211,25 @@ type By struct {
 	Proof rightschange.Proof
 }
 
-// Publishing says where the versions of a limited person count like those of an operator (see wire.AccessKey).
-type Publishing struct {
+// PublishScope says where the versions of a limited person count like those of an operator (see wire.AccessKey).
+type PublishScope struct {
 	Releases []string `json:"releases,omitempty"`
 	Machines []string `json:"machines,omitempty"`
 }
 
-// Reaches reports whether that is so on the machine with this ID.
-func (p Publishing) Reaches(id string) bool {
+// CoversMachine reports whether that is so on the machine with this ID.
+func (p PublishScope) CoversMachine(id string) bool {
 	return len(p.Machines) == 0 || slices.Contains(p.Machines, id)
 }
 
 // ManagesAll reports whether the person manages all machines and sees all orders. It gives no right over persons or
 // their tokens.
-func (by By) ManagesAll() bool { return by.Owner || by.Operator }
+func (by Requester) ManagesAll() bool { return by.IsOwner || by.IsOperator }
 
-// Owns reports whether the person has the rights of a machine's owner, given that owner's name.
-func (by By) Owns(owner string) bool { return !by.Limited && by.Person != "" && by.Person == owner }
+// HasOwnerRights reports whether the person has the rights of a machine's owner, given that owner's name.
+func (by Requester) HasOwnerRights(owner string) bool {
+	return !by.IsLimited && by.Person != "" && by.Person == owner
+}
 
 // Errors returned by Row's methods.
 var (
@@ -236,8 +238,8 @@ var (
 	ErrCredentialKind = errors.New("the credential kind must be bearer or mtls")
 )
 
-func (r *Row) manages(by By) error {
-	if by.ManagesAll() || by.Owns(r.Owner) {
+func (r *Row) checkManagedBy(by Requester) error {
+	if by.ManagesAll() || by.HasOwnerRights(r.Owner) {
 		return nil
 	}
 	return ErrNotYours
@@ -245,7 +247,7 @@ func (r *Row) manages(by By) error {
 
 // Admission is a request to admit an installation.
 type Admission struct {
-	By             By
+	By             Requester
 	Installation   secret.Digest
 	Credential     secret.Digest
 	Name           string
@@ -254,7 +256,7 @@ type Admission struct {
 	ServiceManager string
 	ExpiresAt      time.Time       // set for an admission in advance
 	JoinToken      secret.Digest   // can be set for such an admission; only a new machine gets it
-	Again          *FormerIdentity // set if a restore has forgotten the machine
+	FormerIdentity *FormerIdentity // set if a restore has forgotten the machine
 }
 
 // New returns the row of a new machine.
@@ -264,13 +266,13 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 		Owner:        a.By.Person,
 		AdmittedAt:   now,
 		Installation: a.Installation,
-		Credential:   machinecred.Make(a.Credential),
+		Credential:   machinecred.NewRow(a.Credential),
 		IssuedAt:     now,
 	}
 
-	r.adorn(a)
+	r.applyAdmission(a)
 	detail := map[string]string{"owner": r.Owner, "name": r.Name}
-	if r.Advance.Unused() {
+	if r.Advance.IsUnused() {
 		detail["expires_at"] = r.Advance.ExpiresAt.Format(time.RFC3339)
 	}
 
@@ -278,25 +280,25 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 }
 
 // Admit readmits an installation that already has a row (R6, R23).
-func (r *Row) Admit(a Admission, now time.Time) (machinecred.Admission, []audit.Event, error) {
+func (r *Row) Admit(a Admission, now time.Time) (machinecred.AdmitOutcome, []audit.Event, error) {
 	before := r.Credential
 	outcome := r.Credential.Admit(a.Credential)
-	if outcome != machinecred.Replaced {
+	if outcome != machinecred.AdmitReplaced {
 		return outcome, nil, nil
 	}
 
-	if err := r.manages(a.By); err != nil {
+	if err := r.checkManagedBy(a.By); err != nil {
 		r.Credential = before
 		return 0, nil, err
 	}
 
 	r.IssuedAt, r.StagedAt, r.CloneSuspected = now, time.Time{}, false
-	r.adorn(a)
+	r.applyAdmission(a)
 	return outcome, r.events(now, a.By.Actor, "machine.readmit", map[string]string{"owner": r.Owner, "name": r.Name}), nil
 }
 
-func (r *Row) adorn(a Admission) {
-	r.Advance = Advance{ExpiresAt: a.ExpiresAt.UTC()}
+func (r *Row) applyAdmission(a Admission) {
+	r.Advance = AdvanceAdmission{ExpiresAt: a.ExpiresAt.UTC()}
 	if a.Name != "" {
 		r.Name, r.NamedBy = a.Name, NamedByPerson
 	}
@@ -313,8 +315,8 @@ func (r *Row) adorn(a Admission) {
 }
 
 // Rename sets the name that a person chose.
-func (r *Row) Rename(by By, name string, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
+func (r *Row) Rename(by Requester, name string, now time.Time) ([]audit.Event, error) {
+	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 	if r.Name == name && r.NamedBy == NamedByPerson {
@@ -326,8 +328,8 @@ func (r *Row) Rename(by By, name string, now time.Time) ([]audit.Event, error) {
 }
 
 // Label sets and removes labels.
-func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
+func (r *Row) Label(by Requester, set map[string]string, remove []string, now time.Time) ([]audit.Event, error) {
+	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 
@@ -388,8 +390,8 @@ func ParseKind(s string) (machinecred.Kind, error) {
 
 // Transfer gives the machine to another person. The machine keeps its credential,
 // name and labels.
-func (r *Row) Transfer(by By, to string, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
+func (r *Row) Transfer(by Requester, to string, now time.Time) ([]audit.Event, error) {
+	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 	if r.Owner == to {
@@ -402,42 +404,42 @@ func (r *Row) Transfer(by By, to string, now time.Time) ([]audit.Event, error) {
 
 // Delete turns the row into its tombstone. The tombstone keeps what is needed to
 // tell the machine that it was deleted, and to tell people when and by whom.
-func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
+func (r *Row) Delete(by Requester, now time.Time) ([]audit.Event, error) {
+	if err := r.checkManagedBy(by); err != nil {
 		return nil, err
 	}
 
 	r.Credential.Delete()
-	r.Deleted = &Deleted{At: now, By: by.Actor}
+	r.Deleted = &Deletion{At: now, By: by.Actor}
 	r.Installation = secret.Digest{}
-	r.Advance = Advance{}
-	r.Labels, r.Reported, r.Asked, r.StagedAt, r.CloneSuspected = nil, Reported{}, Asked{}, time.Time{}, false
+	r.Advance = AdvanceAdmission{}
+	r.Labels, r.Reported, r.Pending, r.StagedAt, r.CloneSuspected = nil, Reported{}, PendingRequests{}, time.Time{}, false
 	r.RevivedAt = time.Time{}
-	r.Gate = 0
-	r.GateUses = Uses{}
-	r.Versions = Versions{}
-	r.URLUses = Uses{}
-	r.TrustUses = Uses{}
+	r.GateVersion = 0
+	r.GateUses = RetiringUses{}
+	r.Versions = MaterialVersions{}
+	r.URLUses = RetiringUses{}
+	r.TrustUses = RetiringUses{}
 	r.CertifiedTo = time.Time{}
 	return r.events(now, by.Actor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
 }
 
 // Rotate stages the next generation at the machine's own request. It first records the use of the presented
 // secret or certificate. As in a check-in, presenting a staged generation makes that generation current.
-func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.Time) (did Rotated, ev []audit.Event, err error) {
-	s, ev, used := r.Use(by, now)
+func (r *Row) Rotate(by PresentedCredential, generation int64, digest secret.Digest, now time.Time) (did RotationOutcome, ev []audit.Event, err error) {
+	s, ev, used := r.RecordUse(by, now)
 	did.Validity = s
 	if s != machinecred.Current && s != machinecred.Next {
 		return did, nil, nil
 	}
-	staged, err := r.stage(generation, digest, now)
+	staged, err := r.stageCredential(generation, digest, now)
 	did.Staged = len(staged) > 0
 	did.Changed = used || did.Staged
 	return did, append(ev, staged...), err
 }
 
-// stage returns an event if the digest is new.
-func (r *Row) stage(generation int64, digest secret.Digest, now time.Time) ([]audit.Event, error) {
+// stageCredential returns an event if the digest is new.
+func (r *Row) stageCredential(generation int64, digest secret.Digest, now time.Time) ([]audit.Event, error) {
 	if staged, err := r.Credential.Rotate(generation, digest); !staged {
 		return nil, err
 	}
@@ -448,44 +450,44 @@ func (r *Row) stage(generation int64, digest secret.Digest, now time.Time) ([]au
 	return r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
 }
 
-// Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
-type Rotated struct {
-	Validity machinecred.Validity // the credential's validity before the request; Next means that it is now Current
+// RotationOutcome is the outcome of a machine's request to rotate its credential or to get a certificate.
+type RotationOutcome struct {
+	Validity machinecred.Validity // the credential's validity before the request; Next means that it is now CurrentInterval
 	Staged   bool                 // the digest or key was staged by this request
 	Changed  bool                 // the row must be written
-	// SwitchAsked is set by Certify: see wire.CertificateAnswer.SwitchRequestedAt.
-	SwitchAsked time.Time
-	Joined      bool // Row.Join has accepted the request
+	// SwitchRequestedAt is set by Certify: see wire.CertificateAnswer.SwitchRequestedAt.
+	SwitchRequestedAt time.Time
+	Joined            bool // Row.Join has accepted the request
 }
 
-// Proof is what a machine presented: its secret or a certificate.
-type Proof struct {
+// PresentedCredential is what a machine presented: its secret or a certificate.
+type PresentedCredential struct {
 	Digest secret.Digest // digest of the secret, or of the certificate's key
-	Key    bool          // Digest is the digest of a key, not of a secret
+	IsKey  bool          // Digest is the digest of a key, not of a secret
 }
 
 // Bearer returns the proof of a machine that presented the secret with this digest.
-func Bearer(d secret.Digest) Proof { return Proof{Digest: d} }
+func Bearer(d secret.Digest) PresentedCredential { return PresentedCredential{Digest: d} }
 
-// Judge classifies the presented secret or certificate against the stored credential r.
-func (p Proof) Judge(r *machinecred.Row) machinecred.Validity {
-	if p.Key {
-		return r.JudgeKey(p.Digest)
+// Validity classifies the presented secret or certificate against the stored credential r.
+func (p PresentedCredential) Validity(r *machinecred.Row) machinecred.Validity {
+	if p.IsKey {
+		return r.ClassifyKey(p.Digest)
 	}
-	return r.Judge(p.Digest)
+	return r.Classify(p.Digest)
 }
 
-// Use records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
+// RecordUse records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
 // "changed" reports whether the row must be saved.
-func (r *Row) Use(p Proof, now time.Time) (s machinecred.Validity, ev []audit.Event, changed bool) {
-	if r.Advance.refuses(p.Judge(&r.Credential), now) {
+func (r *Row) RecordUse(p PresentedCredential, now time.Time) (s machinecred.Validity, ev []audit.Event, changed bool) {
+	if r.Advance.refuses(p.Validity(&r.Credential), now) {
 		return machinecred.Unknown, nil, false
 	}
 
-	was := r.Credential.Keys.Mtls
-	use := r.Credential.Use
-	if p.Key {
-		use = r.Credential.UseKey
+	was := r.Credential.Keys.Enabled
+	use := r.Credential.RecordUse
+	if p.IsKey {
+		use = r.Credential.RecordKeyUse
 	}
 
 	s, changed = use(p.Digest)
@@ -493,16 +495,16 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Validity, ev []audit.Ev
 		return s, nil, changed
 	}
 
-	r.noteIssued(now)
+	r.recordIssued(now)
 	r.Advance.ExpiresAt = time.Time{}
-	if p.Key {
+	if p.IsKey {
 		ev = r.events(now, r.actor(), "credential.key", nil)
 	} else {
 		r.StagedAt = time.Time{}
-		ev = r.promoted(now)
+		ev = r.promotionEvents(now)
 	}
 
-	if is := r.Credential.Keys.Mtls; is != was {
+	if is := r.Credential.Keys.Enabled; is != was {
 		kind := machinecred.Bearer
 		if is {
 			kind = machinecred.MutualTLS
@@ -515,15 +517,15 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Validity, ev []audit.Ev
 	return s, ev, true
 }
 
-// noteIssued records that the machine uses a new credential, which normally locks out a copy. After a restore, however,
+// recordIssued records that the machine uses a new credential, which normally locks out a copy. After a restore, however,
 // a machine repeats the forgotten rotation without a request, and its copy has that credential too.
-func (r *Row) noteIssued(now time.Time) {
-	isRepetition := !r.RevivedAt.IsZero() && r.Asked.Rotate.IsZero()
+func (r *Row) recordIssued(now time.Time) {
+	isRepetition := !r.RevivedAt.IsZero() && r.Pending.Rotate.IsZero()
 	r.IssuedAt = now
 	r.CloneSuspected = r.CloneSuspected && isRepetition
 }
 
-func (r *Row) promoted(now time.Time) []audit.Event {
+func (r *Row) promotionEvents(now time.Time) []audit.Event {
 	return r.events(now, r.actor(), "credential.promote", map[string]string{"generation": itoa(r.Credential.Generation)})
 }
 
@@ -542,8 +544,8 @@ func (r *Row) events(now time.Time, actor, action string, detail map[string]stri
 	return []audit.Event{r.event(now, actor, action, detail)}
 }
 
-// Gone returns the API representation of a deleted machine.
-func (r *Row) Gone() *wire.Deleted {
+// DeletedView returns the API representation of a deleted machine.
+func (r *Row) DeletedView() *wire.Deleted {
 	if r.Deleted == nil {
 		return nil
 	}

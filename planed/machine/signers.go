@@ -13,13 +13,13 @@ import (
 // maxAuditedSigners is how many keys one detail of an audit entry names.
 const maxAuditedSigners = 16
 
-// tellSigners stores the signers of a check-in. A machine that cannot say which keys it accepts may still accept those that
+// recordSigners stores the signers of a check-in. A machine that cannot say which keys it accepts may still accept those that
 // it reported before, so they stay.
-func (t *Reported) tellSigners(b *wire.CheckBody) {
+func (t *Reported) recordSigners(b *wire.CheckBody) {
 	reported := validFingerprints(b.Signers)
-	if len(reported) == 0 && !knowsSigners(b) {
+	if len(reported) == 0 && !hasReadSigners(b) {
 		if t.SignerKinds != nil || b.SignerKinds != nil {
-			t.SignerKinds = kindsOf(t.Signers, t.SignerKinds)
+			t.SignerKinds = signerKindsOf(t.Signers, t.SignerKinds)
 			t.SignerKinds.Incomplete = true
 		}
 		return
@@ -28,7 +28,7 @@ func (t *Reported) tellSigners(b *wire.CheckBody) {
 	t.Signers = reported
 	t.SignerKinds = nil
 	if b.SignerKinds != nil {
-		t.SignerKinds = kindsOf(reported, b.SignerKinds)
+		t.SignerKinds = signerKindsOf(reported, b.SignerKinds)
 		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.Signers) > wire.MaxReportedSigners
 		if team := b.SignerKinds.Team; team != nil && team.WithinLimits() {
 			t.SignerKinds.Team = team
@@ -36,8 +36,8 @@ func (t *Reported) tellSigners(b *wire.CheckBody) {
 	}
 }
 
-// knowsSigners reports whether a check-in without signers means that the machine has none.
-func knowsSigners(b *wire.CheckBody) bool {
+// hasReadSigners reports whether a check-in without signers means that the machine has none.
+func hasReadSigners(b *wire.CheckBody) bool {
 	if b.SignerKinds != nil {
 		return !b.SignerKinds.Incomplete
 	}
@@ -56,8 +56,8 @@ func validFingerprints(all []string) (valid []string) {
 	return valid
 }
 
-// kindsOf returns the kinds of these keys, and of no others. "reported" may be nil.
-func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
+// signerKindsOf returns the kinds of these keys, and of no others. "reported" may be nil.
+func signerKindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 	kinds := new(wire.SignerKinds)
 	for _, key := range keys {
 		switch reported.KindOf(key) {
@@ -91,8 +91,8 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	return report
 }
 
-// changesSince returns the audit events for a changed version and changed signers. The first check-in changes neither.
-func (r *Row) changesSince(before *Reported, now time.Time) (events []audit.Event) {
+// changeEvents returns the audit events for a changed version and changed signers. The first check-in changes neither.
+func (r *Row) changeEvents(before *Reported, now time.Time) (events []audit.Event) {
 	if before.Said == "" {
 		return nil
 	}

@@ -16,8 +16,8 @@ const (
 	saidRunning Traits = 1 << iota
 	saidStopping
 	hasBlocker
-	probed
-	suspected
+	hasFreshProbe
+	cloneSuspected
 	// TraitsLimit is higher than every value of Traits.
 	TraitsLimit
 )
@@ -34,10 +34,10 @@ func (r *Row) Traits() (t Traits) {
 		t |= hasBlocker
 	}
 	if !r.Reported.ProbedAt.IsZero() && !r.Reported.Stale {
-		t |= probed
+		t |= hasFreshProbe
 	}
 	if r.CloneSuspected {
-		t |= suspected
+		t |= cloneSuspected
 	}
 
 	return t
@@ -51,7 +51,7 @@ type State struct {
 
 // State returns the state of a machine with these traits and this presence.
 func (t Traits) State(presence string) State {
-	s := State{Presence: presence, Lifecycle: wire.LifecycleNever, Readiness: wire.ReadinessUnknown, CloneSuspected: t&suspected != 0}
+	s := State{Presence: presence, Lifecycle: wire.LifecycleNever, Readiness: wire.ReadinessUnknown, CloneSuspected: t&cloneSuspected != 0}
 	switch {
 	case t&saidStopping != 0:
 		s.Lifecycle = wire.LifecycleStopped
@@ -63,7 +63,7 @@ func (t Traits) State(presence string) State {
 
 	if t&hasBlocker != 0 {
 		s.Readiness = wire.Blocked
-	} else if t&probed != 0 {
+	} else if t&hasFreshProbe != 0 {
 		s.Readiness = wire.Ready
 	}
 
@@ -71,10 +71,10 @@ func (t Traits) State(presence string) State {
 	return s
 }
 
-// PresentSince returns a cutoff time, in whole microseconds: a machine is present if its last check-in is at or after
+// PresenceCutoff returns a cutoff time, in whole microseconds: a machine is present if its last check-in is at or after
 // the cutoff. This saves a store from calling Presence for every machine. The store must still call Presence for a
 // machine whose last check-in is dated in the future.
-func (p Policy) PresentSince(now time.Time, e Epoch) time.Time {
+func (p Policy) PresenceCutoff(now time.Time, e Epoch) time.Time {
 	return time.UnixMicro(int64(sort.Search(int(now.UnixMicro()), func(micros int) bool {
 		presence, _ := p.Presence(time.UnixMicro(int64(micros)), now, e)
 		return presence == wire.Present

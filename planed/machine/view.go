@@ -8,7 +8,7 @@ import (
 
 // View returns what the API shows about the machine.
 func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
-	p = p.For(r.Reported.Interval)
+	p = p.WithOwnInterval(r.Reported.Interval)
 	m := wire.Machine{
 		Schema:    wire.SchemaMachine,
 		ID:        r.ID,
@@ -16,7 +16,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Owner:     r.Owner,
 		Labels:    r.Labels,
 		LastCheck: wire.TimeOf(r.LastCheckIn),
-		IntervalS: p.Current().Seconds(),
+		IntervalS: p.CurrentInterval().Seconds(),
 		Credential: wire.MachineCredential{
 			Kind:        wire.KindBearer,
 			Generation:  r.Credential.Generation,
@@ -27,17 +27,17 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 			BarredAt:    wire.TimeOf(r.BarredAt),
 		},
 		Agent:    r.Reported.MachineAgent,
-		Orders:   wire.MachineOrders{Waiting: r.Waiting, Running: r.Claimed},
-		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate), Probe: wire.TimeOf(r.Asked.Probe)},
+		Orders:   wire.MachineOrders{Waiting: r.WaitingOrders, Running: r.ClaimedOrders},
+		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Pending.Logs), Rotate: wire.TimeOf(r.Pending.Rotate), Probe: wire.TimeOf(r.Pending.Probe)},
 		Capacity: r.Reported.Capacity,
 		Facts:    r.Reported.Facts,
 		Releases: r.Reported.Releases,
 	}
 
-	if r.Credential.Keys.Mtls {
+	if r.Credential.Keys.Enabled {
 		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)
 	}
-	if to := KindName(r.Credential.Keys.Toward); to != "" && m.Requests.Rotate != nil {
+	if to := KindName(r.Credential.Keys.RequestedKind); to != "" && m.Requests.Rotate != nil {
 		m.Requests.RotateKind = &to
 	}
 
@@ -55,7 +55,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	m.Presence, absentSince = p.Presence(r.LastCheckIn, now, e)
 	state := r.Traits().State(m.Presence)
 	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
-	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.blockers(m.Presence), At: wire.TimeOf(r.Reported.ProbedAt)}
+	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.applicableBlockers(m.Presence), At: wire.TimeOf(r.Reported.ProbedAt)}
 	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
 	return m
 }

@@ -20,7 +20,7 @@
 //     n+1. It has already fsynced secret n+1 next to secret n. The row accepts n
 //     before the request and both afterwards. So it does not matter whether the
 //     request or the answer arrives. Repeating the request changes nothing.
-//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n, and Judge returns
+//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n, and Classify returns
 //     Behind. The machine has n+1 on its disk, because it has just presented it, and keeps it at least
 //     until n+2 has been accepted. So it does not matter whether the answer arrives.
 //   - use(n) while n+1 is staged changes nothing. The row accepts n until n+1 has been used. The
@@ -53,9 +53,9 @@
 //     If the machine sleeps past the expiry, or an answer is lost, it needs one
 //     more request. A thief of the bearer secret cannot sign the request, and a
 //     thief of the key cannot authenticate the request.
-//   - Moving to mtls: a user's request (Toward) allows the machine to get a first
+//   - Moving to mtls: a user's request (RequestedKind) allows the machine to get a first
 //     key certified with its bearer secret. The machine has fsynced the key before
-//     it asks. Until a certificate for it is used (UseKey), the bearer secret works
+//     it asks. Until a certificate for it is used (RecordKeyUse), the bearer secret works
 //     as before. A lost answer, a crash or an unreachable listener therefore leaves
 //     the machine where it was. The first use of the certificate disables the
 //     bearer secret in the same write. If the machine requests a certificate for
@@ -77,8 +77,8 @@
 //
 // A deleted row accepts nothing. It tells the holders of its last secrets that the
 // machine was deleted (R23). Everybody else learns nothing, not even from the time
-// that an answer takes: Judge always compares the same number of digests in
-// constant time, and a store substitutes the row Nobody for a missing one (R24).
+// that an answer takes: Classify always compares the same number of digests in
+// constant time, and a store substitutes the row UnknownRow for a missing one (R24).
 package machinecred
 
 import (
@@ -87,23 +87,23 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Kept is how many digests of old secrets a row keeps, so that it can tell an outdated secret from an unknown
+// MaxSuperseded is how many digests of old secrets a row keeps, so that it can tell an outdated secret from an unknown
 // one.
-const Kept = 2
+const MaxSuperseded = 2
 
 // Row is the credential part of a machine's row.
 type Row struct {
-	Generation int64               // generation of Current; the first one is 1
-	Current    secret.Digest       // digest of the current secret; zero only in Nobody
-	Next       secret.Digest       // digest of the secret with Generation+1; zero if none is staged
-	Superseded [Kept]secret.Digest // digests of earlier secrets, newest first; zero if there is none
-	Proven     bool                // a credential of this row has been accepted at least once
-	Deleted    bool
-	Keys       Keys
+	Generation   int64                        // generation of Current; the first one is 1
+	Current      secret.Digest                // digest of the current secret; zero only in UnknownRow
+	Next         secret.Digest                // digest of the secret with Generation+1; zero if none is staged
+	Superseded   [MaxSuperseded]secret.Digest // digests of earlier secrets, newest first; zero if there is none
+	EverAccepted bool                         // a credential of this row has been accepted at least once
+	Deleted      bool
+	Keys         MTLSState
 }
 
-// Nobody is the placeholder row for an unknown machine ID. It rejects every secret.
-var Nobody Row
+// UnknownRow is the placeholder row for an unknown machine ID. It rejects every secret.
+var UnknownRow Row
 
 // Validity is the result of judging a presented secret or key: whether the row accepts it, and
 // if not, why.
@@ -118,19 +118,19 @@ const (
 	Barred  // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
 )
 
-// Judge classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
+// Classify classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
 // even a correct secret is Barred, unless it is the new secret that the machine staged to switch back to bearer
 // authentication.
-func (r *Row) Judge(presented secret.Digest) Validity {
-	s := r.judge(presented)
-	movesToBearer := s == Next && r.Keys.Toward == Bearer
-	if !r.Keys.Mtls || s == Unknown || s == Revoked || movesToBearer {
+func (r *Row) Classify(presented secret.Digest) Validity {
+	s := r.classify(presented)
+	movesToBearer := s == Next && r.Keys.RequestedKind == Bearer
+	if !r.Keys.Enabled || s == Unknown || s == Revoked || movesToBearer {
 		return s
 	}
 	return Barred
 }
 
-func (r *Row) judge(presented secret.Digest) Validity {
+func (r *Row) classify(presented secret.Digest) Validity {
 	return r.validityOfMatch(secret.Match(presented, r.Current, r.Next, r.Superseded[0], r.Superseded[1]))
 }
 
@@ -151,33 +151,33 @@ func (r *Row) validityOfMatch(i int) Validity {
 	}
 }
 
-// Use records that a secret was presented and returns the validity that it had before this use. The
+// RecordUse records that a secret was presented and returns the validity that it had before this use. The
 // first use of the next generation makes it the current one. changed reports whether the row must be
 // written.
-func (r *Row) Use(presented secret.Digest) (s Validity, changed bool) {
-	s = r.Judge(presented)
+func (r *Row) RecordUse(presented secret.Digest) (s Validity, changed bool) {
+	s = r.Classify(presented)
 	switch s {
 	case Next:
-		r.promote()
-		if r.Keys.Mtls {
-			r.descend()
+		r.promoteNext()
+		if r.Keys.Enabled {
+			r.revertToBearer()
 		}
 		return s, true
 	case Current:
-		changed = !r.Proven
-		r.Proven = true
+		changed = !r.EverAccepted
+		r.EverAccepted = true
 		return s, changed
 	default:
 		return s, false
 	}
 }
 
-func (r *Row) promote() {
-	copy(r.Superseded[1:], r.Superseded[:Kept-1])
+func (r *Row) promoteNext() {
+	copy(r.Superseded[1:], r.Superseded[:MaxSuperseded-1])
 	r.Superseded[0] = r.Current
 	r.Current, r.Next = r.Next, secret.Digest{}
 	r.Generation++
-	r.Proven = true
+	r.EverAccepted = true
 }
 
 // Errors returned by Rotate. It is safe for them to be specific, because only authenticated machines see them.
@@ -188,7 +188,7 @@ var (
 )
 
 // Rotate stages digest as the next generation. The caller must have passed the
-// presented secret to Use in the same transaction, which ensures that this secret is the current one.
+// presented secret to RecordUse in the same transaction, which ensures that this secret is the current one.
 // Repeating a request gives the same result.
 func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err error) {
 	if digest.IsZero() {
@@ -209,32 +209,32 @@ func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err 
 	return true, nil
 }
 
-// Admission is the outcome of admitting a machine. It is Made for a new machine; Row.Admit returns the
+// AdmitOutcome is the outcome of admitting a machine. It is AdmitNew for a new machine; Row.Admit returns the
 // other values.
-type Admission int
+type AdmitOutcome int
 
 const (
-	Made     Admission = iota // the machine is new and had no row
-	Replaced                  // the new credential replaced one that had never been accepted
-	Same                      // the row already has the digest of this credential; nothing changes
-	Living                    // the machine has already used its existing credential, which is kept (R23)
+	AdmitNew       AdmitOutcome = iota // the machine is new and had no row
+	AdmitReplaced                      // the new credential replaced one that had never been accepted
+	AdmitUnchanged                     // the row already has the digest of this credential; nothing changes
+	AdmitInUse                         // the machine has already used its existing credential, which is kept (R23)
 )
 
-// Make returns the row of a new machine.
-func Make(digest secret.Digest) Row { return Row{Generation: 1, Current: digest} }
+// NewRow returns the row of a new machine.
+func NewRow(digest secret.Digest) Row { return Row{Generation: 1, Current: digest} }
 
 // Admit readmits an installation that already has a row. It replaces the stored credential only if the machine
 // has never authenticated with it (R6).
-func (r *Row) Admit(digest secret.Digest) Admission {
+func (r *Row) Admit(digest secret.Digest) AdmitOutcome {
 	switch i := secret.Match(digest, r.Current, r.Next); {
 	case i >= 0:
-		return Same
-	case r.Proven:
-		return Living
+		return AdmitUnchanged
+	case r.EverAccepted:
+		return AdmitInUse
 	}
 	// The replaced secret was never used, so no machine depends on it.
 	r.Current, r.Next = digest, secret.Digest{}
-	return Replaced
+	return AdmitReplaced
 }
 
 // Delete marks the row as deleted. The row keeps its digests, so that the plane can still recognize the machine

@@ -37,7 +37,7 @@ func (m *machine) accepted(s secret.Text) {
 func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 	rapid.Check(t, func(t *rapid.T) {
 		first := secret.New("fm_")
-		row := Make(first.Digest())
+		row := NewRow(first.Digest())
 		m := machine{current: first}
 		backup := row
 		var late []struct {
@@ -47,7 +47,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 
 		// present sends one request. If answered is true, the machine gets the answer.
 		present := func(s secret.Text, answered bool) Validity {
-			st, _ := row.Use(s.Digest())
+			st, _ := row.RecordUse(s.Digest())
 			if answered && (st == Current || st == Next) {
 				m.accepted(s)
 			}
@@ -114,7 +114,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				}
 				l := late[0]
 				late = late[1:]
-				if st, _ := row.Use(l.by); st == Current || st == Next {
+				if st, _ := row.RecordUse(l.by); st == Current || st == Next {
 					row.Rotate(l.gen, l.d)
 				}
 			},
@@ -125,13 +125,13 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				for _, l := range late {
 					presented = presented || l.by == d
 				}
-				if !m.next.Empty() && !presented && row.Judge(m.current.Digest()) == Current {
+				if !m.next.Empty() && !presented && row.Classify(m.current.Digest()) == Current {
 					m.next = secret.Text{}
 				}
 			},
 			"backup": func(t *rapid.T) { backup = row },
 			"restore": func(t *rapid.T) {
-				if row.Generation-backup.Generation <= 1 && row.Judge(m.current.Digest()) == Current {
+				if row.Generation-backup.Generation <= 1 && row.Classify(m.current.Digest()) == Current {
 					row = backup
 				}
 			},
@@ -145,12 +145,12 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 func TestRowMatchesModel(t *testing.T) { // R20
 	rapid.Check(t, func(t *rapid.T) {
 		secrets := []secret.Text{secret.New("fm_")} // by generation, from 1; the last one is the staged or the current one
-		row := Make(secrets[0].Digest())
+		row := NewRow(secrets[0].Digest())
 		current, staged, deleted := 1, false, false
 
 		want := func(gen int) Validity {
 			switch {
-			case gen > len(secrets), gen < current-Kept:
+			case gen > len(secrets), gen < current-MaxSuperseded:
 				return Unknown
 			case deleted:
 				return Revoked
@@ -192,7 +192,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			"use": func(t *rapid.T) {
 				gen := rapid.IntRange(1, len(secrets)).Draw(t, "generation")
 				before := row
-				st, changed := row.Use(secrets[gen-1].Digest())
+				st, changed := row.RecordUse(secrets[gen-1].Digest())
 				if st != want(gen) {
 					t.Fatalf("generation %d: standing %d, want %d", gen, st, want(gen))
 				}
@@ -214,7 +214,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 				if row.Generation != int64(current) || row.Next.IsZero() == staged {
 					t.Fatalf("row %+v, model %d %v", row, current, staged)
 				}
-				if row.Judge(secret.New("fm_").Digest()) != Unknown || row.Judge(secret.Digest{}) != Unknown {
+				if row.Classify(secret.New("fm_").Digest()) != Unknown || row.Classify(secret.Digest{}) != Unknown {
 					t.Fatal("an unknown secret was accepted")
 				}
 			},
@@ -224,28 +224,28 @@ func TestRowMatchesModel(t *testing.T) { // R20
 
 func TestAdmitKeepsProvenCredential(t *testing.T) { // R6, R23
 	a, b, c := secret.New("fm_").Digest(), secret.New("fm_").Digest(), secret.New("fm_").Digest()
-	row := Make(a)
-	if got := row.Admit(a); got != Same {
-		t.Errorf("Admit: got %v, want %v", got, Same)
+	row := NewRow(a)
+	if got := row.Admit(a); got != AdmitUnchanged {
+		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
 	}
 
-	if got := row.Admit(b); got != Replaced || row.Judge(a) != Unknown || row.Judge(b) != Current || row.Generation != 1 {
+	if got := row.Admit(b); got != AdmitReplaced || row.Classify(a) != Unknown || row.Classify(b) != Current || row.Generation != 1 {
 		t.Errorf("Admit: got %v, row %v; want the credential replaced at generation 1", got, row)
 	}
 
-	row.Use(b)
-	if got := row.Admit(c); got != Living || row.Judge(c) != Unknown {
+	row.RecordUse(b)
+	if got := row.Admit(c); got != AdmitInUse || row.Classify(c) != Unknown {
 		t.Errorf("Admit: got %v, row %v; want the proven credential kept", got, row)
 	}
 
-	if got := row.Admit(b); got != Same {
-		t.Errorf("Admit: got %v, want %v", got, Same)
+	if got := row.Admit(b); got != AdmitUnchanged {
+		t.Errorf("Admit: got %v, want %v", got, AdmitUnchanged)
 	}
 }
 
 func TestNobodyAcceptsNoSecret(t *testing.T) { // R24
 	for _, d := range []secret.Digest{{}, (secret.Text{}).Digest(), secret.New("fm_").Digest()} {
-		if st := Nobody.Judge(d); st != Unknown {
+		if st := UnknownRow.Classify(d); st != Unknown {
 			t.Errorf("%v: Judge: got %d, want %v", d, st, Unknown)
 		}
 	}

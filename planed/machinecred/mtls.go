@@ -10,68 +10,68 @@ import (
 type Kind uint8
 
 const (
-	NoKind Kind = iota // as a value of Keys.Toward, means that no switch was requested
+	NoKind Kind = iota // as a value of MTLSState.RequestedKind, means that no switch was requested
 	Bearer
 	MutualTLS
 )
 
-// Keys is the part of a row that mutual TLS needs (R27). A key is identified by the
+// MTLSState is the part of a row that mutual TLS needs (R27). A key is identified by the
 // digest of its SubjectPublicKeyInfo.
-type Keys struct {
-	Mtls   bool          // the machine uses mutual TLS
-	Toward Kind          // the credential kind that a person asked the machine to switch to; cleared after the switch
-	Key    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
-	Next   secret.Digest // digest of a key that is certified but not used yet; zero if there is none
-	Past   secret.Digest // digest of the previous key, which is never certified again
+type MTLSState struct {
+	Enabled       bool          // the machine uses mutual TLS
+	RequestedKind Kind          // the credential kind that a person asked the machine to switch to; cleared after the switch
+	Current       secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
+	Next          secret.Digest // digest of a key that is certified but not used yet; zero if there is none
+	Previous      secret.Digest // digest of the previous key, which is never certified again
 }
 
-// JudgeKey returns the validity of a certificate with this key. The caller must have verified the
-// certificate, because JudgeKey compares only its key.
-func (r *Row) JudgeKey(key secret.Digest) Validity {
-	return r.validityOfMatch(secret.Match(key, r.Keys.Key, r.Keys.Next, r.Keys.Past))
+// ClassifyKey returns the validity of a certificate with this key. The caller must have verified the
+// certificate, because ClassifyKey compares only its key.
+func (r *Row) ClassifyKey(key secret.Digest) Validity {
+	return r.validityOfMatch(secret.Match(key, r.Keys.Current, r.Keys.Next, r.Keys.Previous))
 }
 
-// UseKey records that a certificate was presented, as Use does for a secret. The first use of
+// RecordKeyUse records that a certificate was presented, as RecordUse does for a secret. The first use of
 // Keys.Next makes it the current key. For a machine that has been using its bearer secret, this also
 // completes the move to mutual TLS.
-func (r *Row) UseKey(key secret.Digest) (s Validity, changed bool) {
-	s = r.JudgeKey(key)
+func (r *Row) RecordKeyUse(key secret.Digest) (s Validity, changed bool) {
+	s = r.ClassifyKey(key)
 	if s != Next {
 		return s, false
 	}
 
 	k := &r.Keys
-	if !k.Key.IsZero() {
-		k.Past = k.Key
+	if !k.Current.IsZero() {
+		k.Previous = k.Current
 	}
 
-	k.Key, k.Next, k.Mtls = key, secret.Digest{}, true
-	if k.Toward == MutualTLS {
-		k.Toward = NoKind
+	k.Current, k.Next, k.Enabled = key, secret.Digest{}, true
+	if k.RequestedKind == MutualTLS {
+		k.RequestedKind = NoKind
 	}
 
-	r.Proven = true
+	r.EverAccepted = true
 	return s, true
 }
 
-// descend moves the machine back from mutual TLS to bearer, and supersedes its key.
-func (r *Row) descend() {
-	r.Keys = Keys{Past: r.Keys.Key}
+// revertToBearer moves the machine back from mutual TLS to bearer, and supersedes its key.
+func (r *Row) revertToBearer() {
+	r.Keys = MTLSState{Previous: r.Keys.Current}
 }
 
 // RequestKind records a request to switch the machine to the given credential kind. If this cancels an unfinished
 // switch to mutual TLS, RequestKind also discards the key that was certified for that switch.
 func (r *Row) RequestKind(to Kind) {
-	r.Keys.Toward = to
-	if to == Bearer && !r.Keys.Mtls {
+	r.Keys.RequestedKind = to
+	if to == Bearer && !r.Keys.Enabled {
 		r.Keys.Next = secret.Digest{}
 	}
 }
 
-// There reports whether the machine already uses the kind of credential that was last requested.
-func (r *Row) There() bool {
-	t := r.Keys.Toward
-	return t == NoKind || (t == MutualTLS) == r.Keys.Mtls
+// HasRequestedKind reports whether the machine already uses the kind of credential that was last requested.
+func (r *Row) HasRequestedKind() bool {
+	t := r.Keys.RequestedKind
+	return t == NoKind || (t == MutualTLS) == r.Keys.Enabled
 }
 
 // ErrSuperseded is the error for a request to certify a key that was replaced. This keeps a machine with a
@@ -81,23 +81,23 @@ var ErrSuperseded = errors.New("this key was replaced by a newer one")
 // Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "presentedKey" is
 // the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
 // caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
-// use of the secret, like Use, and stores the key if it is new. If the request is refused, nothing changes.
+// use of the secret, like RecordUse, and stores the key if it is new. If the request is refused, nothing changes.
 func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Validity, changed bool, err error) {
-	s = r.judge(bearer)
+	s = r.classify(bearer)
 	if s != Current && s != Next {
 		return s, false, nil
 	}
 
 	k := &r.Keys
-	switch secret.Match(key, k.Key, k.Next, k.Past) {
+	switch secret.Match(key, k.Current, k.Next, k.Previous) {
 	case 0, 1:
 	case 2:
 		return s, false, ErrSuperseded
 	default:
-		h := r.JudgeKey(presentedKey)
+		h := r.ClassifyKey(presentedKey)
 		switch {
-		case k.Mtls && (h == Current || h == Next):
-		case !k.Mtls && k.Toward == MutualTLS:
+		case k.Enabled && (h == Current || h == Next):
+		case !k.Enabled && k.RequestedKind == MutualTLS:
 		default:
 			return Barred, false, nil
 		}
@@ -105,7 +105,7 @@ func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Validity, chan
 	}
 
 	if s == Next {
-		r.promote()
+		r.promoteNext()
 		changed = true
 	}
 

@@ -14,8 +14,8 @@ import (
 func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 	rapid.Check(t, func(t *rapid.T) {
 		first := secret.New("fm_").Digest()
-		r := Make(first)
-		r.Use(first)
+		r := NewRow(first)
+		r.RecordUse(first)
 		bearers := []secret.Digest{first} // all secrets so far, the newest last
 		var key, next secret.Digest       // on the disk of the machine
 		has := func(d secret.Digest, of ...secret.Digest) bool { return secret.Match(d, of...) >= 0 }
@@ -47,13 +47,13 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 				}
 			},
 			"use next key": func(t *rapid.T) {
-				if s, _ := r.UseKey(next); (s == Next || s == Current) && rapid.Bool().Draw(t, "answered") {
+				if s, _ := r.RecordKeyUse(next); (s == Next || s == Current) && rapid.Bool().Draw(t, "answered") {
 					key, next = next, secret.Digest{}
 				}
 			},
-			"use key": func(*rapid.T) { r.UseKey(key) },
+			"use key": func(*rapid.T) { r.RecordKeyUse(key) },
 			"rotate": func(t *rapid.T) {
-				by := r.Judge(current()) == Current || r.JudgeKey(key) == Current
+				by := r.Classify(current()) == Current || r.ClassifyKey(key) == Current
 				d := secret.New("fm_").Digest()
 				if !by || !r.Next.IsZero() {
 					return
@@ -65,25 +65,25 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 					}
 				}
 			},
-			"use bearer": func(t *rapid.T) { r.Use(rapid.SampledFrom(bearers).Draw(t, "bearer")) },
+			"use bearer": func(t *rapid.T) { r.RecordUse(rapid.SampledFrom(bearers).Draw(t, "bearer")) },
 			"thief": func(t *rapid.T) {
 				was := r
 				for _, b := range bearers {
 					s, _, _ := r.Certify(b, secret.Digest{}, secret.New("thief").Digest())
-					climbs := !was.Keys.Mtls && was.Keys.Toward == MutualTLS
+					climbs := !was.Keys.Enabled && was.Keys.RequestedKind == MutualTLS
 					if !climbs && (s == Current || s == Next) {
 						t.Fatal("a bearer alone got a certificate for another key")
 					}
 					r = was
-					if was.Keys.Mtls && has(b, was.Current, was.Superseded[0], was.Superseded[1]) && (r.Judge(b) == Current || r.Judge(b) == Next) {
+					if was.Keys.Enabled && has(b, was.Current, was.Superseded[0], was.Superseded[1]) && (r.Classify(b) == Current || r.Classify(b) == Next) {
 						t.Fatal("with mutual TLS, a used bearer secret is accepted")
 					}
 				}
 			},
 			"": func(t *rapid.T) {
-				if r.Keys.Mtls {
+				if r.Keys.Enabled {
 					for _, k := range []secret.Digest{key, next} {
-						if s := r.JudgeKey(k); s == Current || s == Next {
+						if s := r.ClassifyKey(k); s == Current || s == Next {
 							if got, _, err := r.Certify(current(), secret.Digest{}, k); err == nil && got == Current {
 								return
 							}
@@ -92,7 +92,7 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 					t.Fatalf("with mutual TLS, nothing on the disk is accepted: %+v", r.Keys)
 				}
 
-				if s := r.Judge(current()); s != Current {
+				if s := r.Classify(current()); s != Current {
 					t.Fatalf("without mutual TLS, the standing of the bearer secret is %d", s)
 				}
 			},

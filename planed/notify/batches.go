@@ -28,7 +28,7 @@ type batchName struct{ submitter, id string }
 // failedBatch is a batch with a failed order.
 type failedBatch struct {
 	wire.Batch
-	first *order.Order // the current order that failed first and is unresolved; nil if there is none
+	firstFailure *order.Order // the current order that failed first and is unresolved; nil if there is none
 }
 
 // failedBatchOf returns the batch of a failed order, or nil if the order is the only one of its batch. It reads each
@@ -50,12 +50,12 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	doc.Schema = wire.SchemaBatch
 	b := &failedBatch{Batch: doc}
 	failed, _, err := n.Store.Orders(ctx, store.OrderFilter{
-		Batch:        name.id,
-		Submitter:    name.submitter,
-		Failed:       true,
-		OrLacksFiles: true,
-		Limit:        doc.Size,
-		Now:          now,
+		Batch:               name.id,
+		Submitter:           name.submitter,
+		Failed:              true,
+		IncludeMissingFiles: true,
+		Limit:               doc.Size,
+		Now:                 now,
 	}, asOwner)
 	if err != nil {
 		return nil, err
@@ -63,10 +63,10 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Extra.Round != doc.Round || !o.WentWrong(now) || o.Extra.Resolved
+		return o.EndedAt.IsZero() || o.Extra.Round != doc.Round || !o.NeedsAttention(now) || o.Extra.Resolved
 	})
 	if len(failed) > 0 {
-		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {
+		b.firstFailure = slices.MinFunc(failed, func(x, y *order.Order) int {
 			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))
 		})
 	}
@@ -75,12 +75,12 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	return b, nil
 }
 
-// gathers reports whether the event should wait for more results.
-func (n *Notifier) gathers(b *failedBatch, now time.Time) bool {
+// awaitsMoreResults reports whether the event should wait for more results.
+func (n *Notifier) awaitsMoreResults(b *failedBatch, now time.Time) bool {
 	if b.EndedAt != nil {
-		return b.first.Extra.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinInterval()
+		return b.firstFailure.Extra.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < dismissGraceRounds*n.Policy.MinInterval()
 	}
-	return now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinInterval()
+	return now.Sub(b.firstFailure.EndedAt) < gatherRounds*n.Policy.MinInterval()
 }
 
 // summary describes the batch in one line. "first" describes its first failure.

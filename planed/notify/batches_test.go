@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-func (p *plane) Batch(context.Context, string, string, machine.By, time.Time) (wire.Batch, error) {
+func (p *plane) Batch(context.Context, string, string, machine.Requester, time.Time) (wire.Batch, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.batch, nil

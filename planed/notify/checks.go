@@ -18,12 +18,12 @@ import (
 // checksPerRound limits the rows that one round reads. With more unhealthy machines, each is looked at less often.
 const checksPerRound = 500
 
-// knownChecks has the failing checks of one machine that were reported, by the detail of their warnings. The value is when the
+// reportedChecks has the failing checks of one machine that were reported, by the detail of their warnings. The value is when the
 // check was first seen to pass again, or zero.
-type knownChecks map[string]time.Time
+type reportedChecks map[string]time.Time
 
-func failingChecks(m *wire.Machine) knownChecks {
-	checks := knownChecks{}
+func failingChecks(m *wire.Machine) reportedChecks {
+	checks := reportedChecks{}
 	for _, b := range m.Readiness.Blockers {
 		if b.Code == wire.CodeHealthFailing {
 			checks[b.Detail] = time.Time{}
@@ -33,19 +33,19 @@ func failingChecks(m *wire.Machine) knownChecks {
 }
 
 func (n *Notifier) reportChecks(ctx context.Context) error {
-	if len(n.unchecked) == 0 {
+	if len(n.checksBacklog) == 0 {
 		for id, reported := range n.state.Reported {
 			if reported&unhealthy != 0 {
-				n.unchecked = append(n.unchecked, id)
+				n.checksBacklog = append(n.checksBacklog, id)
 			}
 		}
 	}
 
 	started := time.Now()
-	for range min(len(n.unchecked), checksPerRound) {
-		id := n.unchecked[0]
-		n.unchecked = n.unchecked[1:]
-		if err := n.reportChecksOf(ctx, id, started); err != nil || time.Since(started) > roundLimit {
+	for range min(len(n.checksBacklog), checksPerRound) {
+		id := n.checksBacklog[0]
+		n.checksBacklog = n.checksBacklog[1:]
+		if err := n.reportChecksOf(ctx, id, started); err != nil || time.Since(started) > sendBudget {
 			return err
 		}
 	}
@@ -53,13 +53,13 @@ func (n *Notifier) reportChecks(ctx context.Context) error {
 	return nil
 }
 
-// reportChecksOf adds the condition furtherCheck to n.waiting, from where reportMachines sends it.
+// reportChecksOf adds the condition newFailingCheck to n.unreported, from where reportMachines sends it.
 func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time) error {
 	if n.state.Reported[id]&unhealthy == 0 {
 		return nil
 	}
 
-	doc, err := n.about(ctx, id, new(scheduled))
+	doc, err := n.newNotification(ctx, id, new(pendingEvent))
 	if doc == nil {
 		return err
 	}
@@ -72,16 +72,16 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 		return reported
 	})
 
-	c := condition{id, furtherCheck}
+	c := condition{id, newFailingCheck}
 	if known != nil && len(fresh) > 0 {
-		s := cmp.Or(n.waiting[c], &scheduled{noticed: now})
+		s := cmp.Or(n.unreported[c], &pendingEvent{noticedAt: now})
 		s.checks = fresh
 		s.detail = fresh.names()
-		n.waiting[c] = s
+		n.unreported[c] = s
 		return nil
 	}
 
-	delete(n.waiting, c)
+	delete(n.unreported, c)
 	for detail, passing := range known { // a check that flaps is reported once
 		passing = cmp.Or(passing, now)
 		if _, fails := current[detail]; !fails && now.Sub(passing) < n.debounceDelay(unhealthy, false) {
@@ -89,19 +89,19 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 		}
 	}
 
-	n.changed = n.changed || !maps.Equal(known, current)
+	n.stateDirty = n.stateDirty || !maps.Equal(known, current)
 	n.state.Checks[id] = current
 	return nil
 }
 
-// plainCheck matches a detail whose name no chat would format. A machine has chosen that name.
-var plainCheck = regexp.MustCompile(`^the health check ((?:release/)?[\w.+=-]{1,100}) `)
+// safeCheckPattern matches a detail whose name no chat would format. A machine has chosen that name.
+var safeCheckPattern = regexp.MustCompile(`^the health check ((?:release/)?[\w.+=-]{1,100}) `)
 
 // names lists the checks for a summary.
-func (checks knownChecks) names() string {
+func (checks reportedChecks) names() string {
 	var names []string
 	for _, detail := range slices.Sorted(maps.Keys(checks)) {
-		if found := plainCheck.FindStringSubmatch(detail); found != nil {
+		if found := safeCheckPattern.FindStringSubmatch(detail); found != nil {
 			names = append(names, found[1])
 		}
 	}

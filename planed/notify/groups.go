@@ -23,37 +23,37 @@ import (
 // first of them is absent, the others have already missed a check-in, so the Notifier waits for them. Each wait has a limit, so a
 // fleet in which machines always come and go is still reported.
 //
-// Without Config.Grouped, there is no quiet period, and only waves of absences and returns are grouped.
+// Without Config.GroupAllKinds, there is no quiet period, and only waves of absences and returns are grouped.
 
 const (
-	// minWave is the least number of absences or returns that are worth waiting for.
-	minWave = 5
-	// longestQuiet limits the quiet period, in rounds.
-	longestQuiet = 30
+	// minWaveSize is the least number of absences or returns that are worth waiting for.
+	minWaveSize = 5
+	// maxQuietRounds limits the quiet period, in rounds.
+	maxQuietRounds = 30
 )
 
 // cause is what the machines of one event have in common.
 type cause struct {
-	kind   problem
-	begins bool
-	detail string // the codes of the blockers, or the names of the failing checks
+	kind    problem
+	isStart bool
+	detail  string // the codes of the blockers, or the names of the failing checks
 }
 
 // groupKey keeps machines apart that must wait for different events, because a rejected one would hold back the whole group.
 type groupKey struct {
 	cause
-	behind int // see lastQueued
+	queuedAfter int // see lastQueuedPositions
 }
 
 // group collects the waiting conditions with one groupKey.
 type group struct {
-	ripe   []condition
-	since  time.Time // when the first of them became ripe
-	coming int       // how many more absences or returns may become ripe soon
+	ready        []condition
+	firstReadyAt time.Time // when the first of them became ready
+	expected     int       // how many more absences or returns may become ready soon
 }
 
-// quiet is the period after an event in which its cause sends no further one.
-type quiet struct {
+// quietPeriod is the period after an event in which its cause sends no further one.
+type quietPeriod struct {
 	until  time.Time
 	length time.Duration
 }
@@ -61,87 +61,89 @@ type quiet struct {
 // findGroups judges the waiting conditions that are due, and sorts them by cause.
 func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]*group, error) {
 	groups := map[groupKey]*group{}
-	lastQueued := n.lastQueued()
-	for c, s := range n.waiting {
-		unjudged := s.ripe.IsZero() && !now.Before(s.due)
-		if unjudged && ctx.Err() == nil && time.Since(now) <= roundLimit {
-			if err := n.ripen(ctx, c, s, now); err != nil {
+	lastQueued := n.lastQueuedPositions()
+	for c, s := range n.unreported {
+		unjudged := s.readyAt.IsZero() && !now.Before(s.dueAt)
+		if unjudged && ctx.Err() == nil && time.Since(now) <= sendBudget {
+			if err := n.evaluateCondition(ctx, c, s, now); err != nil {
 				return nil, err
 			}
 			unjudged = false
 		}
 
-		if n.waiting[c] == nil {
+		if n.unreported[c] == nil {
 			continue
 		}
 
-		why := cause{c.kind, n.begins(c), s.detail}
+		why := cause{c.kind, n.hasBegun(c), s.detail}
 		key := groupKey{why, lastQueued[condition{c.machine, c.kind.topic()}]}
 		g := cmp.Or(groups[key], new(group))
 		groups[key] = g
 
 		switch {
-		case !s.ripe.IsZero():
-			g.ripe = append(g.ripe, c)
-			if g.since.IsZero() || s.ripe.Before(g.since) {
-				g.since = s.ripe
+		case !s.readyAt.IsZero():
+			g.ready = append(g.ready, c)
+			if g.firstReadyAt.IsZero() || s.readyAt.Before(g.firstReadyAt) {
+				g.firstReadyAt = s.readyAt
 			}
-		case c.kind == absent && (unjudged || !why.begins):
-			g.coming++
+		case c.kind == absent && (unjudged || !why.isStart):
+			g.expected++
 		}
 	}
 
 	for key, absences := range groups {
-		if key.kind != absent || !key.begins || len(absences.ripe) == 0 {
+		if key.kind != absent || !key.isStart || len(absences.ready) == 0 {
 			continue
 		}
-		late, err := n.countLate(ctx, now)
+		late, err := n.countNearlyAbsent(ctx, now)
 		if err != nil {
 			return nil, err
 		}
-		absences.coming += late
+		absences.expected += late
 	}
 
 	return groups, nil
 }
 
-// isOneEvent reports whether the group is large enough to be reported as a whole.
-func (n *Notifier) isOneEvent(why cause, g *group) bool {
-	if n.Grouped {
-		return len(g.ripe) > 1
+// reportsAsGroup reports whether the group is large enough to be reported as a whole.
+func (n *Notifier) reportsAsGroup(why cause, g *group) bool {
+	if n.GroupAllKinds {
+		return len(g.ready) > 1
 	}
-	return why.kind == absent && len(g.ripe) >= minWave
+	return why.kind == absent && len(g.ready) >= minWaveSize
 }
 
-// waits reports whether the group should wait for more machines.
-func (n *Notifier) waits(why cause, g *group, now time.Time) bool {
-	longestWait := n.lookAhead() + n.Policy.MinInterval()
-	if !why.begins {
-		longestWait = 3 * n.Policy.Silence() // after an outage, each machine first finishes its backoff
+// awaitsMoreMachines reports whether the group should wait for more machines.
+func (n *Notifier) awaitsMoreMachines(why cause, g *group, now time.Time) bool {
+	longestWait := n.absenceSpread() + n.Policy.MinInterval()
+	if !why.isStart {
+		longestWait = 3 * n.Policy.AbsenceTimeout() // after an outage, each machine first finishes its backoff
 	}
-	expectsWave := g.coming > 0 && len(g.ripe)+g.coming >= minWave && now.Sub(g.since) < longestWait
-	hasNoRoom := n.isOneEvent(why, g) && len(n.state.Outbox) >= maxOutbox
-	return expectsWave || hasNoRoom || now.Before(n.quiet[why].until)
+	expectsWave := g.expected > 0 && len(g.ready)+g.expected >= minWaveSize && now.Sub(g.firstReadyAt) < longestWait
+	hasNoRoom := n.reportsAsGroup(why, g) && len(n.state.Outbox) >= maxOutbox
+	return expectsWave || hasNoRoom || now.Before(n.quietByCause[why].until)
 }
 
-// startQuiet follows each event with this cause.
-func (n *Notifier) startQuiet(why cause, now time.Time) {
-	if !n.Grouped {
+// startQuietPeriod follows each event with this cause.
+func (n *Notifier) startQuietPeriod(why cause, now time.Time) {
+	if !n.GroupAllKinds {
 		return
 	}
-	maps.DeleteFunc(n.quiet, func(_ cause, q quiet) bool { return now.Sub(q.until) > q.length })
-	length := min(max(n.lookAhead(), 2*n.quiet[why].length), longestQuiet*n.Policy.MinInterval())
-	n.quiet[why] = quiet{now.Add(length), length}
+	maps.DeleteFunc(n.quietByCause, func(_ cause, q quietPeriod) bool { return now.Sub(q.until) > q.length })
+	length := min(max(n.absenceSpread(), 2*n.quietByCause[why].length), maxQuietRounds*n.Policy.MinInterval())
+	n.quietByCause[why] = quietPeriod{now.Add(length), length}
 }
 
-// lookAhead is the time within which machines that went silent together all become absent. A machine that checks in
+// absenceSpread is the time within which machines that went silent together all become absent. A machine that checks in
 // regularly is still present after this time.
-func (n *Notifier) lookAhead() time.Duration { return n.Policy.Longest() + n.Policy.MinInterval() }
+func (n *Notifier) absenceSpread() time.Duration {
+	return n.Policy.LongestInterval() + n.Policy.MinInterval()
+}
 
-// countLate returns how many present machines are about to become absent.
-func (n *Notifier) countLate(ctx context.Context, now time.Time) (int, error) {
+// countNearlyAbsent returns how many present machines are about to become absent.
+func (n *Notifier) countNearlyAbsent(ctx context.Context, now time.Time) (int, error) {
 	var counts [2]int
-	for i, at := range []time.Time{now, now.Add(n.lookAhead())} {
+	for i, at := range []time.Time{now, now.Add(n.absenceSpread())} {
 		found, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: n.Policy, Now: at}, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
 			return 0, err
@@ -154,8 +156,8 @@ func (n *Notifier) countLate(ctx context.Context, now time.Time) (int, error) {
 // queueGroup puts the event of a group into the outbox. It stays there even if the machines recover before it can be sent,
 // as they do when the plane itself was cut off.
 func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time.Time) error {
-	machines := &wire.MachineGroup{Count: len(g.ripe), Cause: why.detail}
-	if why.kind == absent && why.begins && len(g.ripe) >= minWave {
+	machines := &wire.MachineGroup{Count: len(g.ready), Cause: why.detail}
+	if why.kind == absent && why.isStart && len(g.ready) >= minWaveSize {
 		present, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Present, Policy: n.Policy, Now: now}, wire.MachineSortKey{}, 1)
 		if err != nil {
 			return err
@@ -165,22 +167,22 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 
 	var all []wire.MachineSortKey
 	var ids []string
-	for _, c := range g.ripe {
+	for _, c := range g.ready {
 		ids = append(ids, c.machine)
-		all = append(all, wire.MachineSortKey{Name: n.waiting[c].name, ID: c.machine})
+		all = append(all, wire.MachineSortKey{Name: n.unreported[c].name, ID: c.machine})
 		n.markReported(c)
 	}
 
 	slices.SortFunc(all, wire.MachineSortKey.Compare)
 	machines.FirstMachines = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
-	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, examples(all, len(all)))
+	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, sampleNames(all, len(all)))
 	if machines.CutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
 
-	n.enqueue(queued{Event: event, At: g.since, Summary: summary, Group: machines, Machines: ids, Topic: why.kind.topic()})
-	n.startQuiet(why, now)
+	n.enqueue(queuedEvent{Event: event, At: g.firstReadyAt, Summary: summary, Group: machines, Machines: ids, Topic: why.kind.topic()})
+	n.startQuietPeriod(why, now)
 	return nil
 }
 
@@ -192,11 +194,11 @@ func (why cause) describe() (event, predicate string) {
 	}
 
 	switch {
-	case why.kind == absent && why.begins:
+	case why.kind == absent && why.isStart:
 		return wire.NotifyManyAbsent, "are absent"
 	case why.kind == absent:
 		return wire.NotifyManyReturned, "have returned"
-	case why.kind == blocked && why.begins:
+	case why.kind == blocked && why.isStart:
 		return wire.NotifyManyBlocked, "are blocked" + detail
 	case why.kind == blocked:
 		return wire.NotifyManyUnblocked, "are no longer blocked"
@@ -204,17 +206,17 @@ func (why cause) describe() (event, predicate string) {
 		return wire.NotifyManyStuck, "have orders that do not proceed"
 	case why.kind == cloned:
 		return wire.NotifyManyClones, "seem to be cloned"
-	case why.kind == furtherCheck:
+	case why.kind == newFailingCheck:
 		return wire.NotifyManyWarnings, "have another warning " + wire.CodeHealthFailing + detail
-	case why.begins:
-		return wire.NotifyManyWarnings, "have the warning " + kinds[why.kind].Blocker + detail
+	case why.isStart:
+		return wire.NotifyManyWarnings, "have the warning " + selectionByProblem[why.kind].Blocker + detail
 	}
 
-	return wire.NotifyManyRecovered, "no longer have the warning " + kinds[why.kind].Blocker
+	return wire.NotifyManyRecovered, "no longer have the warning " + selectionByProblem[why.kind].Blocker
 }
 
-// examples names a few of a group's machines, and counts the rest.
-func examples(first []wire.MachineSortKey, total int) string {
+// sampleNames names a few of a group's machines, and counts the rest.
+func sampleNames(first []wire.MachineSortKey, total int) string {
 	var names []string
 	for _, m := range first[:min(len(first), 3)] {
 		names = append(names, cmp.Or(m.Name, m.ID))

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// problem is a bit set of a machine's problems. The bit values are stored in Config.File.
+// problem is a bit set of a machine's problems. The bit values are stored in Config.StateFile.
 type problem uint8
 
 const (
@@ -26,20 +26,20 @@ const (
 	unhealthy
 	stuck
 	depotBlocked
-	// furtherCheck is never stored: see checks.go.
-	furtherCheck
+	// newFailingCheck is never stored: see checks.go.
+	newFailingCheck
 )
 
 // topic returns message.topic for one kind of problem.
 func (t problem) topic() problem {
-	if t == furtherCheck {
+	if t == newFailingCheck {
 		return unhealthy
 	}
 	return t
 }
 
-// kinds maps each kind of problem to the selection that finds the affected machines. Notifier.stuck has the rest.
-var kinds = map[problem]store.Selection{
+// selectionByProblem maps each kind of problem to the selection that finds the affected machines. Notifier.stuckMachines has the rest.
+var selectionByProblem = map[problem]store.Selection{
 	absent:        {Presence: wire.Absent},
 	blocked:       attention.Candidates(wire.ConcernBlocked),
 	cloned:        attention.Candidates(wire.ConcernClone),
@@ -58,24 +58,24 @@ type condition struct {
 func (n *Notifier) debounceDelay(kind problem, begins bool) time.Duration {
 	switch {
 	case !begins:
-		// A single check-in keeps a machine present for Policy.Silence. Wait longer than that, so that one check-in alone
+		// A single check-in keeps a machine present for Policy.AbsenceTimeout. Wait longer than that, so that one check-in alone
 		// does not count as the end of an absence.
-		return n.Policy.Silence() * 3 / 2
+		return n.Policy.AbsenceTimeout() * 3 / 2
 	case kind == blocked:
-		return n.Policy.Silence() / 2 // a start or an update often blocks a machine for a few seconds
+		return n.Policy.AbsenceTimeout() / 2 // a start or an update often blocks a machine for a few seconds
 	}
 	return 0
 }
 
-// compare finds the machine problems that have begun or ended since they were last reported, and stores them in
-// n.waiting.
-func (n *Notifier) compare(ctx context.Context, now time.Time) error {
+// findChangedConditions finds the machine problems that have begun or ended since they were last reported, and stores them in
+// n.unreported.
+func (n *Notifier) findChangedConditions(ctx context.Context, now time.Time) error {
 	current := map[string]problem{}
 	for id := range n.state.Reported {
 		current[id] = 0
 	}
 
-	for kind, sel := range kinds {
+	for kind, sel := range selectionByProblem {
 		sel.Policy, sel.Now = n.Policy, now
 		found, err := n.Store.FindMachines(ctx, sel, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
@@ -86,11 +86,11 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 		}
 	}
 
-	for _, m := range n.stuck {
+	for _, m := range n.stuckMachines {
 		current[m.ID] |= stuck
 	}
 
-	waiting := map[condition]*scheduled{}
+	waiting := map[condition]*pendingEvent{}
 	for id, has := range current {
 		known := anyProblem
 		if has&absent != 0 {
@@ -102,28 +102,28 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 			switch c := (condition{id, kind}); {
 			case known&kind == 0:
 			case differs&kind != 0:
-				waiting[c] = n.changeOf(c, has&kind != 0, now)
+				waiting[c] = n.scheduleChange(c, has&kind != 0, now)
 			case has&kind != 0:
-				if s := n.relapseOf(c, now); s != nil {
+				if s := n.scheduleRelapse(c, now); s != nil {
 					waiting[c] = s
 				}
 			}
 		}
 	}
 
-	for c, s := range n.waiting {
-		if c.kind == furtherCheck && current[c.machine]&unhealthy != 0 {
+	for c, s := range n.unreported {
+		if c.kind == newFailingCheck && current[c.machine]&unhealthy != 0 {
 			waiting[c] = s
 		}
 	}
 
-	n.waiting = waiting
+	n.unreported = waiting
 	return nil
 }
 
 func (n *Notifier) reportMachines(ctx context.Context) error {
 	now := time.Now()
-	if err := n.compare(ctx, now); err != nil {
+	if err := n.findChangedConditions(ctx, now); err != nil {
 		return err
 	}
 
@@ -134,9 +134,9 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 
 	for key, g := range groups {
 		switch why := key.cause; {
-		case len(g.ripe) == 0, n.waits(why, g, now):
+		case len(g.ready) == 0, n.awaitsMoreMachines(why, g, now):
 			delete(groups, key)
-		case n.isOneEvent(why, g):
+		case n.reportsAsGroup(why, g):
 			if err := n.queueGroup(ctx, why, g, now); err != nil {
 				return err
 			}
@@ -146,10 +146,10 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 
 	var singles []message
 	for key, g := range groups {
-		for _, c := range g.ripe {
-			if s := n.waiting[c]; s != nil {
-				send := func() (bool, error) { return n.reportOne(ctx, c, key.cause, now) }
-				singles = append(singles, message{scheduled: s, subjects: []string{c.machine}, topic: c.kind.topic(), send: send})
+		for _, c := range g.ready {
+			if s := n.unreported[c]; s != nil {
+				send := func() (bool, error) { return n.reportCondition(ctx, c, key.cause, now) }
+				singles = append(singles, message{pendingEvent: s, subjects: []string{c.machine}, topic: c.kind.topic(), send: send})
 			}
 		}
 	}
@@ -159,53 +159,53 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	return n.sendWithOutbox(ctx, singles)
 }
 
-// reportOne sends the notification about a condition of one machine, if it still applies.
-func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now time.Time) (done bool, _ error) {
-	s := n.waiting[c]
+// reportCondition sends the notification about a condition of one machine, if it still applies.
+func (n *Notifier) reportCondition(ctx context.Context, c condition, why cause, now time.Time) (done bool, _ error) {
+	s := n.unreported[c]
 	if s == nil {
 		return true, nil
 	}
 
 	// Judge it again, because it may have waited for a group or for another attempt.
-	if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
+	if err := n.evaluateCondition(ctx, c, s, now); err != nil || s.readyAt.IsZero() {
 		return true, err
 	}
 
-	doc, err := n.about(ctx, c.machine, s)
+	doc, err := n.newNotification(ctx, c.machine, s)
 	if doc == nil {
 		return true, err
 	}
 
-	describe(doc, cause{why.kind, why.begins, s.detail})
-	if !n.attempt(ctx, doc, s) {
+	fillNotification(doc, cause{why.kind, why.isStart, s.detail})
+	if !n.sendIfLeader(ctx, doc, s) {
 		return false, nil
 	}
-	if why.begins {
+	if why.isStart {
 		withdrawRecoveries(n.state.Outbox, c.kind.topic(), c.machine)
 	}
 
 	n.markReported(c)
-	n.startQuiet(why, now)
+	n.startQuietPeriod(why, now)
 	return true, nil
 }
 
-// begins reports whether a waiting condition has begun. If not, it has ended.
-func (n *Notifier) begins(c condition) bool {
-	return n.state.Reported[c.machine]&c.kind == 0 || n.waiting[c].relapse
+// hasBegun reports whether a waiting condition has begun. If not, it has ended.
+func (n *Notifier) hasBegun(c condition) bool {
+	return n.state.Reported[c.machine]&c.kind == 0 || n.unreported[c].isRelapse
 }
 
 func (n *Notifier) markReported(c condition) {
-	if c.kind != furtherCheck && !n.waiting[c].relapse {
+	if c.kind != newFailingCheck && !n.unreported[c].isRelapse {
 		n.state.Reported[c.machine] ^= c.kind
 	}
 
-	switch checks := n.waiting[c].checks; {
+	switch checks := n.unreported[c].checks; {
 	case n.state.Reported[c.machine]&unhealthy == 0:
 		delete(n.state.Checks, c.machine)
-		delete(n.waiting, condition{c.machine, furtherCheck})
+		delete(n.unreported, condition{c.machine, newFailingCheck})
 	case c.kind == unhealthy:
 		n.state.Checks[c.machine] = checks
-	case c.kind == furtherCheck:
+	case c.kind == newFailingCheck:
 		maps.Copy(n.state.Checks[c.machine], checks)
 	}
 
@@ -213,21 +213,21 @@ func (n *Notifier) markReported(c condition) {
 		delete(n.state.Reported, c.machine)
 	}
 
-	delete(n.waiting, c)
-	n.changed = true
+	delete(n.unreported, c)
+	n.stateDirty = true
 }
 
-// ripen decides whether a condition is worth reporting, and sets s.ripe and its cause accordingly.
-func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now time.Time) error {
-	row, err := n.row(ctx, c.machine)
+// evaluateCondition decides whether a condition is worth reporting, and sets s.readyAt and its cause accordingly.
+func (n *Notifier) evaluateCondition(ctx context.Context, c condition, s *pendingEvent, now time.Time) error {
+	row, err := n.machineRow(ctx, c.machine)
 	if err != nil {
 		return err
 	}
 
-	begins := n.begins(c)
+	begins := n.hasBegun(c)
 	endsSilently := !begins && (c.kind == cloned || c.kind == stuck)
 	if row == nil || endsSilently {
-		s.ripe = time.Time{}
+		s.readyAt = time.Time{}
 		n.markReported(c)
 		return nil
 	}
@@ -236,9 +236,9 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
 	case c.kind == absent && begins:
 		// Poll from time to time, because the label can change.
-		wait = min(attention.Grace(row, now), n.Policy.Silence())
+		wait = min(attention.RemainingGrace(row, now), n.Policy.AbsenceTimeout())
 	case c.kind == absent:
-		wait = n.timeUntilStable(row, s.noticed, now)
+		wait = n.timeUntilStable(row, s.noticedAt, now)
 	case c.kind == blocked && begins:
 		s.detail = blockerCodes(&m)
 	case c.kind == unhealthy && begins:
@@ -247,12 +247,12 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	}
 
 	if wait > 0 {
-		s.ripe = time.Time{}
-		s.due = now.Add(wait)
+		s.readyAt = time.Time{}
+		s.dueAt = now.Add(wait)
 		return nil
 	}
 
-	s.ripe = cmp.Or(s.ripe, now)
+	s.readyAt = cmp.Or(s.readyAt, now)
 	s.name = row.Name
 	return nil
 }
@@ -261,9 +261,9 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 // Presence is not enough, because it outlasts the last check-in by the whole presence limit. The machine must have checked in
 // after the debounce delay, and must not have missed a check-in since.
 func (n *Notifier) timeUntilStable(row *machine.Row, noticed, now time.Time) time.Duration {
-	policy := n.Policy.For(row.Reported.Interval)
-	stableAt := noticed.Add(policy.Silence() * 3 / 2)
-	if row.LastCheckIn.Before(stableAt) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinInterval() {
+	policy := n.Policy.WithOwnInterval(row.Reported.Interval)
+	stableAt := noticed.Add(policy.AbsenceTimeout() * 3 / 2)
+	if row.LastCheckIn.Before(stableAt) || now.Sub(row.LastCheckIn) > policy.LongestInterval()+2*policy.MinInterval() {
 		return max(stableAt.Sub(now), policy.MinInterval()/2)
 	}
 	return 0
@@ -279,9 +279,9 @@ func blockerCodes(m *wire.Machine) string {
 	return strings.Join(codes, ", ")
 }
 
-// describe fills in doc.Event and doc.Summary.
-func describe(doc *wire.Notification, why cause) {
-	kind, begins := why.kind, why.begins
+// fillNotification fills in doc.Event and doc.Summary.
+func fillNotification(doc *wire.Notification, why cause) {
+	kind, begins := why.kind, why.isStart
 	m := doc.Machine
 	name := cmp.Or(m.Name, m.ID)
 	switch {
@@ -293,7 +293,7 @@ func describe(doc *wire.Notification, why cause) {
 		case wire.FindBlocker(m.Readiness.Blockers, wire.ConcernMTLS) != nil:
 			doc.Summary += ": it cannot reach the mutual TLS port"
 		case m.Lifecycle.State != wire.LifecycleStopped:
-		case reason == nil || attention.Down(*reason):
+		case reason == nil || attention.ShouldHaveRestarted(*reason):
 			doc.Summary += ": it is not back from a shutdown"
 		default:
 			doc.Summary += ": its agent was stopped"
@@ -302,17 +302,17 @@ func describe(doc *wire.Notification, why cause) {
 		doc.Event, doc.Summary = wire.NotifyReturned, name+" has returned"
 	case kind == blocked && begins:
 		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+why.detail
-	case kind == furtherCheck:
+	case kind == newFailingCheck:
 		doc.Event, doc.Summary = wire.NotifyWarning, strings.TrimSuffix(name+" has another warning "+wire.CodeHealthFailing+": "+why.detail, ": ")
 	case kind == blocked:
 		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
-	case kinds[kind].Blocker != "" && begins:
-		doc.Event, doc.Summary = wire.NotifyWarning, name+" has the warning "+kinds[kind].Blocker
+	case selectionByProblem[kind].Blocker != "" && begins:
+		doc.Event, doc.Summary = wire.NotifyWarning, name+" has the warning "+selectionByProblem[kind].Blocker
 		if failing := failingReleases(m.Releases); kind == unhealthy && failing != "" {
 			doc.Summary += ": " + failing
 		}
-	case kinds[kind].Blocker != "":
-		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+kinds[kind].Blocker
+	case selectionByProblem[kind].Blocker != "":
+		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+selectionByProblem[kind].Blocker
 	case kind == stuck:
 		doc.Event, doc.Summary = wire.NotifyStuck, name+" has orders that do not proceed"
 	default:

@@ -50,8 +50,8 @@ import (
 type Store interface {
 	FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	attention.Orders
-	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
+	attention.OrderStore
+	Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
@@ -65,16 +65,16 @@ type Election interface {
 
 // Config configures a Notifier. All fields except Election and ExpiryWatch are required.
 type Config struct {
-	Store    Store
-	Policy   machine.Policy
-	File     string        // path of the file that records what has been reported
-	URL      func() string // returns the URL of the plane
-	Send     func(context.Context, *wire.Notification) error
-	Log      hclog.Logger
-	Election Election
-	Expiry   *expirywarn.Watch
-	// Grouped allows groups of every kind. Without it, a program gets the events that released planes send.
-	Grouped bool
+	Store       Store
+	Policy      machine.Policy
+	StateFile   string        // path of the file that records what has been reported
+	URL         func() string // returns the URL of the plane
+	Send        func(context.Context, *wire.Notification) error
+	Log         hclog.Logger
+	Election    Election
+	ExpiryWatch *expirywarn.Watch
+	// GroupAllKinds allows groups of every kind. Without it, a program gets the events that released planes send.
+	GroupAllKinds bool
 	// HasDatabase, if set, reports whether this replica can use its database.
 	HasDatabase func() bool
 	// Overview returns the facts for the kinds of problem that have no events of their own.
@@ -84,54 +84,54 @@ type Config struct {
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
-	failure          atomic.Pointer[string]
+	lastSendErr      atomic.Pointer[string]
 	state            state
-	term             int64                      // the leadership term (see Election.TryLead) in which the state was loaded
-	changed          bool                       // the state has unsaved changes
-	waiting          map[condition]*scheduled   // conditions whose start or end has not been reported yet
-	expiryRead       time.Time                  // when reportExpiring last polled
-	problemsRead     time.Time                  // when reportProblems last polled
-	problemChangedAt map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
-	stuckRead        time.Time                  // when findStuck last polled
-	stuck            []wire.MachineSortKey      // the machines that it found
-	batches          map[batchName]*failedBatch // the batches that were read in this round
-	unchecked        []string                   // the machines that reportChecks looks at next
-	quiet            map[cause]quiet
+	leaderTerm       int64                       // the leadership term (see Election.TryLead) in which the state was loaded
+	stateDirty       bool                        // the state has unsaved changes
+	unreported       map[condition]*pendingEvent // conditions whose start or end has not been reported yet
+	expiryPolledAt   time.Time                   // when reportExpiring last polled
+	problemsPolledAt time.Time                   // when reportProblems last polled
+	problemChangedAt map[string]time.Time        // since when a problem has differed from state.Problems, by the same key
+	stuckPolledAt    time.Time                   // when findStuck last polled
+	stuckMachines    []wire.MachineSortKey       // the machines that it found
+	batches          map[batchName]*failedBatch  // the batches that were read in this round
+	checksBacklog    []string                    // the machines that reportChecks looks at next
+	quietByCause     map[cause]quietPeriod
 	retry            retryTimer
-	held             map[string]hold // by subject, in this round
+	holdBySubject    map[string]messageHold // by subject, in this round
 	outage           outage
-	sessionsDue      map[string]*scheduled // when reportSessions may send again, by machine ID
+	sessionsDue      map[string]*pendingEvent // when reportSessions may send again, by machine ID
 }
 
-// scheduled is an event that waits to be sent.
-type scheduled struct {
-	noticed, due time.Time
-	ripe         time.Time // when it was found worth reporting; this orders the messages
-	delivery
+// pendingEvent is an event that waits to be sent.
+type pendingEvent struct {
+	noticedAt, dueAt time.Time
+	readyAt          time.Time // when it was found worth reporting; this orders the messages
+	deliveryHistory
 	// The remaining fields are for a condition.
-	name   string      // of the machine
-	detail string      // see cause
-	checks knownChecks // the failing checks that the event reports
+	name   string         // of the machine
+	detail string         // see cause
+	checks reportedChecks // the failing checks that the event reports
 
-	relapse        bool // see relapseOf
-	rejectedBefore bool // this recovery ends a relapse that was not sent
+	isRelapse         bool // see scheduleRelapse
+	endsUnsentRelapse bool // this recovery ends a relapse that was not sent
 }
 
-// roundLimit is the time budget for sending notifications in one polling round. Machine events and order
+// sendBudget is the time budget for sending notifications in one polling round. Machine events and order
 // events have separate budgets. A notification in progress is allowed to finish.
-const roundLimit = 10 * time.Second
+const sendBudget = 10 * time.Second
 
 // asOwner lets the notifier see all orders.
-var asOwner = machine.By{Owner: true}
+var asOwner = machine.Requester{IsOwner: true}
 
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
-	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}, quiet: map[cause]quiet{}}
+	n := &Notifier{Config: c, unreported: map[condition]*pendingEvent{}, quietByCause: map[cause]quietPeriod{}}
 	if c.Election != nil {
 		n.isLeader(ctx)
 		return n, nil
 	}
-	return n, n.load(ctx)
+	return n, n.loadState(ctx)
 }
 
 // Run sends notifications until ctx ends.
@@ -147,7 +147,7 @@ func (n *Notifier) Run(ctx context.Context) {
 		}
 
 		n.retry.beginRound()
-		n.held = map[string]hold{}
+		n.holdBySubject = map[string]messageHold{}
 		if n.reportOutage(ctx) || !n.isLeader(ctx) {
 			continue
 		}
@@ -156,12 +156,12 @@ func (n *Notifier) Run(ctx context.Context) {
 			n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
-		n.save()
+		n.saveState()
 	}
 }
 
-// row returns the row of a machine, or nil if the machine was deleted.
-func (n *Notifier) row(ctx context.Context, id string) (*machine.Row, error) {
+// machineRow returns the row of a machine, or nil if the machine was deleted.
+func (n *Notifier) machineRow(ctx context.Context, id string) (*machine.Row, error) {
 	row, err := n.Store.Machine(ctx, id)
 	if _, gone := errors.AsType[*store.GoneError](err); gone || errors.Is(err, store.ErrNotFound) {
 		return nil, nil
@@ -169,21 +169,21 @@ func (n *Notifier) row(ctx context.Context, id string) (*machine.Row, error) {
 	return row, err
 }
 
-// about returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
+// newNotification returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
 // event.
-func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.Notification, error) {
-	row, err := n.row(ctx, id)
+func (n *Notifier) newNotification(ctx context.Context, id string, s *pendingEvent) (*wire.Notification, error) {
+	row, err := n.machineRow(ctx, id)
 	if row == nil || err != nil {
 		return nil, err
 	}
-	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticed}, Plane: n.URL(),
+	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticedAt}, Plane: n.URL(),
 		Machine: row.View(n.Policy, n.Store.Epoch(), time.Now())}, nil
 }
 
-// Failure returns the error from the last attempt to send a notification, or "" if that attempt succeeded. It
+// LastSendError returns the error from the last attempt to send a notification, or "" if that attempt succeeded. It
 // is safe for concurrent use.
-func (n *Notifier) Failure() string {
-	if f := n.failure.Load(); f != nil {
+func (n *Notifier) LastSendError() string {
+	if f := n.lastSendErr.Load(); f != nil {
 		return *f
 	}
 	return ""

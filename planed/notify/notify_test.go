@@ -67,9 +67,9 @@ func withPlane(t *testing.T, test func(*plane)) {
 
 func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
-	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
-		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch, Overview: p.overview,
-		Grouped: p.grouped, HasDatabase: p.hasDatabase, Election: p.election})
+	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, StateFile: p.file,
+		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), ExpiryWatch: p.watch, Overview: p.overview,
+		GroupAllKinds: p.grouped, HasDatabase: p.hasDatabase, Election: p.election})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -124,12 +124,12 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if sel.Blocker == machine.TermSessions && p.sessions != (wire.SessionCounts{}) {
+	if sel.Blocker == machine.SessionsIndexCode && p.sessions != (wire.SessionCounts{}) {
 		return []wire.MachineSortKey{{ID: "web"}}, nil
 	}
 
 	for id, t := range p.problems {
-		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
+		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.AbsenceTimeout() {
 			t |= absent
 		}
 		warned := t&versionFailed != 0 && sel.Blocker == wire.CodeVersionFailed || t&unhealthy != 0 && sel.Blocker == wire.CodeHealthFailing ||
@@ -173,7 +173,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }
 
-func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.By) ([]*order.Order, uint64, error) {
+func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.Requester) ([]*order.Order, uint64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(p.orders), func(o *order.Order) bool { return !selects(f.ID, f.Batch, o) || f.Failed && !o.Failed(f.Now) }), 0, nil

@@ -16,22 +16,22 @@ import (
 type endedOrder struct {
 	Machine string `json:"machine"`
 	ID      string `json:"id"`
-	scheduled
+	pendingEvent
 }
 
 const (
-	// maxOrders limits the backlog of unreported orders. At this size, collectOrders stops reading the audit
+	// maxOrderBacklog limits the backlog of unreported orders. At this size, collectEndedOrders stops reading the audit
 	// log until there is room again.
-	maxOrders = 10000
-	auditPage = 200
-	// watchRounds is how long the failure of a plain run waits, because fleet dismisses it if its user is watching.
-	watchRounds = 2
+	maxOrderBacklog = 10000
+	auditPageSize   = 200
+	// dismissGraceRounds is how long the failure of a plain run waits, because fleet dismisses it if its user is watching.
+	dismissGraceRounds = 2
 )
 
-// collectOrders scans new audit entries for orders that have ended.
-func (n *Notifier) collectOrders(ctx context.Context) error {
-	for len(n.state.Orders) < maxOrders {
-		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPage})
+// collectEndedOrders scans new audit entries for orders that have ended.
+func (n *Notifier) collectEndedOrders(ctx context.Context) error {
+	for len(n.state.Orders) < maxOrderBacklog {
+		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPageSize})
 		if err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ func (n *Notifier) collectOrders(ctx context.Context) error {
 			if e.Action == "order.end" {
 				n.state.Orders = append(n.state.Orders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
 			}
-			n.state.Audit, n.changed = e.Seq, true
+			n.state.Audit, n.stateDirty = e.Seq, true
 		}
 	}
 
@@ -53,23 +53,23 @@ func (n *Notifier) collectOrders(ctx context.Context) error {
 }
 
 func (n *Notifier) reportOrders(ctx context.Context) error {
-	if err := n.collectOrders(ctx); err != nil {
+	if err := n.collectEndedOrders(ctx); err != nil {
 		return err
 	}
 
 	now := time.Now()
 	n.batches = map[batchName]*failedBatch{}
-	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= roundLimit; {
+	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= sendBudget; {
 		e := &n.state.Orders[i]
 		done, err := n.reportOrder(ctx, e, now)
 		switch {
 		case err != nil:
 			return err
 		case done:
-			n.state.Orders, n.changed = slices.Delete(n.state.Orders, i, i+1), true
+			n.state.Orders, n.stateDirty = slices.Delete(n.state.Orders, i, i+1), true
 		default:
 			if e.failures > 0 {
-				n.holdBehind(message{scheduled: &e.scheduled, subjects: []string{e.Machine}})
+				n.holdLaterMessages(message{pendingEvent: &e.pendingEvent, subjects: []string{e.Machine}})
 			}
 			i++
 		}
@@ -80,16 +80,16 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 
 // reportOrder sends a notification if the order has failed, and no other order stands for its batch.
 func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
-	if n.isHeld([]string{e.Machine}, 0) || !n.retry.allows(&e.delivery) {
+	if n.isHeld([]string{e.Machine}, 0) || !n.retry.allowSend(&e.deliveryHistory) {
 		return false, nil
 	}
 
-	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, OrLacksFiles: true, Limit: 1, Now: now}, asOwner)
-	if err != nil || len(found) == 0 || !found[0].WentWrong(now) {
+	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, IncludeMissingFiles: true, Limit: 1, Now: now}, asOwner)
+	if err != nil || len(found) == 0 || !found[0].NeedsAttention(now) {
 		return true, err
 	}
 
-	if extra := found[0].Extra; extra.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinInterval() {
+	if extra := found[0].Extra; extra.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < dismissGraceRounds*n.Policy.MinInterval() {
 		return false, nil
 	}
 
@@ -100,19 +100,19 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	case batch == nil && found[0].Extra.Resolved:
 		return true, nil
 	case batch == nil:
-	case batch.first == nil || batch.first.Number != found[0].Number:
+	case batch.firstFailure == nil || batch.firstFailure.Number != found[0].Number:
 		return true, nil
-	case n.gathers(batch, now):
+	case n.awaitsMoreResults(batch, now):
 		return false, nil
 	}
 
-	e.noticed = found[0].EndedAt
-	doc, err := n.about(ctx, e.Machine, &e.scheduled)
+	e.noticedAt = found[0].EndedAt
+	doc, err := n.newNotification(ctx, e.Machine, &e.pendingEvent)
 	if doc == nil {
 		return true, err
 	}
 
-	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().Opened)
+	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().OpenedAt)
 	why := cmp.Or(o.Code, o.State)
 	if o.Exit != nil {
 		why = fmt.Sprint("exit code ", *o.Exit)
@@ -129,5 +129,5 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 		doc.Summary = batch.summary(failure)
 	}
 
-	return n.attempt(ctx, doc, &e.scheduled), nil
+	return n.sendIfLeader(ctx, doc, &e.pendingEvent), nil
 }

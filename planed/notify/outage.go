@@ -10,16 +10,16 @@ import (
 // The leader's lease and the saved state are in the database, so its outage is reported from memory. The last leader reports it
 // first. The other replicas cannot know whether it did, and follow much later.
 const (
-	outageKind     = "database_unavailable"
-	leaderAfter    = 6  // rounds; a failover usually takes less
-	followersAfter = 90 // rounds
+	outageKind           = "database_unavailable"
+	leaderOutageRounds   = 6  // rounds; a failover usually takes less
+	followerOutageRounds = 90 // rounds
 )
 
 // outage is what a replica knows about its database.
 type outage struct {
-	ledAt    time.Time // when this replica last was the leader
-	reported bool      // the last event said that the database is unavailable
-	change   *scheduled
+	lastLeaderAt  time.Time // when this replica last was the leader
+	reported      bool      // the last event said that the database is unavailable
+	pendingChange *pendingEvent
 }
 
 // reportOutage reports the start and the end of an outage, and returns true while it lasts.
@@ -27,27 +27,27 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 	o, now := &n.outage, time.Now()
 	isDown = n.HasDatabase != nil && !n.HasDatabase()
 	if isDown == o.reported {
-		o.change = nil
+		o.pendingChange = nil
 		return isDown
 	}
 
-	if o.change == nil {
-		delay := leaderAfter * n.Policy.MinInterval()
-		if wasLeader := now.Sub(o.ledAt) < delay+time.Minute; isDown && !wasLeader {
-			delay = followersAfter * n.Policy.MinInterval()
+	if o.pendingChange == nil {
+		delay := leaderOutageRounds * n.Policy.MinInterval()
+		if wasLeader := now.Sub(o.lastLeaderAt) < delay+time.Minute; isDown && !wasLeader {
+			delay = followerOutageRounds * n.Policy.MinInterval()
 		}
-		o.change = &scheduled{noticed: now, due: now.Add(delay)}
+		o.pendingChange = &pendingEvent{noticedAt: now, dueAt: now.Add(delay)}
 	}
 
-	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, At: wire.Time{Time: o.change.noticed}, Plane: n.URL(),
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, At: wire.Time{Time: o.pendingChange.noticedAt}, Plane: n.URL(),
 		Kind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}
 
-	if !now.Before(o.change.due) && n.retry.allows(&o.change.delivery) && n.send(ctx, doc, o.change) {
+	if !now.Before(o.pendingChange.dueAt) && n.retry.allowSend(&o.pendingChange.deliveryHistory) && n.send(ctx, doc, o.pendingChange) {
 		o.reported = isDown
-		o.change = nil
+		o.pendingChange = nil
 	}
 
 	return isDown

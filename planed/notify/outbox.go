@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// queued is an event that is not about one machine. It waits in the saved state until it is sent.
-type queued struct {
+// queuedEvent is an event that is not about one machine. It waits in the saved state until it is sent.
+type queuedEvent struct {
 	Event   string             `json:"event"`
 	At      time.Time          `json:"at"`
 	Summary string             `json:"summary"`
@@ -21,7 +21,7 @@ type queued struct {
 	// Machines has the IDs of the whole group, and Topic their problem. Released planes save neither.
 	Machines []string `json:"machines,omitempty"`
 	Topic    problem  `json:"topic,omitempty"`
-	scheduled
+	pendingEvent
 	done bool
 }
 
@@ -32,14 +32,14 @@ const (
 	expiryIntervalRounds = 6
 )
 
-func (n *Notifier) enqueue(event queued) {
-	event.ripe = time.Now()
+func (n *Notifier) enqueue(event queuedEvent) {
+	event.readyAt = time.Now()
 	n.state.Outbox = append(n.state.Outbox, event)
-	n.changed = true
+	n.stateDirty = true
 }
 
-// concerns returns the subjects and the topic of the event's message.
-func (q *queued) concerns() (subjects []string, topic problem) {
+// subjectsAndTopic returns the subjects and the topic of the event's message.
+func (q *queuedEvent) subjectsAndTopic() (subjects []string, topic problem) {
 	switch {
 	case q.Machines != nil:
 		return q.Machines, q.Topic
@@ -63,12 +63,12 @@ func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error 
 	var messages []message
 	for i := range n.state.Outbox {
 		q := &n.state.Outbox[i]
-		m := message{scheduled: &q.scheduled, isRecovery: q.isRecovery(), send: func() (bool, error) { return n.sendQueued(ctx, i), nil }}
-		m.subjects, m.topic = q.concerns()
+		m := message{pendingEvent: &q.pendingEvent, isRecovery: q.isRecovery(), send: func() (bool, error) { return n.sendQueued(ctx, i), nil }}
+		m.subjects, m.topic = q.subjectsAndTopic()
 		messages = append(messages, m)
 	}
 	err := n.sendInOrder(ctx, append(messages, singles...))
-	n.state.Outbox = slices.DeleteFunc(n.state.Outbox, func(q queued) bool { return q.done })
+	n.state.Outbox = slices.DeleteFunc(n.state.Outbox, func(q queuedEvent) bool { return q.done })
 	return err
 }
 
@@ -76,11 +76,11 @@ func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	q := &n.state.Outbox[index]
 	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
 		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
-	if !n.attempt(ctx, doc, &q.scheduled) {
+	if !n.sendIfLeader(ctx, doc, &q.pendingEvent) {
 		return false
 	}
 
-	wasDropped := n.retry.failedInThisRound(&q.delivery)
+	wasDropped := n.retry.failedInThisRound(&q.deliveryHistory)
 	if q.Event == wire.NotifyProblem && wasDropped { // a problem that lasts is queued again
 		maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
 	}
@@ -89,12 +89,12 @@ func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	}
 
 	q.done = true
-	n.changed = true
+	n.stateDirty = true
 	return true
 }
 
-// lastQueued maps each machine and topic to the position of the last unsent event about them, counting from 1.
-func (n *Notifier) lastQueued() map[condition]int {
+// lastQueuedPositions maps each machine and topic to the position of the last unsent event about them, counting from 1.
+func (n *Notifier) lastQueuedPositions() map[condition]int {
 	last := map[condition]int{}
 	for i, q := range n.state.Outbox {
 		for _, id := range q.Machines {
@@ -107,16 +107,16 @@ func (n *Notifier) lastQueued() map[condition]int {
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.
 func (n *Notifier) reportExpiring(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.expiryRead) < expiryIntervalRounds*n.Policy.MinInterval() {
+	if now.Sub(n.expiryPolledAt) < expiryIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 
-	soon, err := n.Expiry.Soon(ctx, asOwner, now)
+	soon, err := n.ExpiryWatch.Expiring(ctx, asOwner, now)
 	if err != nil {
 		return err
 	}
 
-	n.expiryRead = now
+	n.expiryPolledAt = now
 	var warned []wire.Expiry
 	for _, e := range soon {
 		known := slices.ContainsFunc(n.state.Warned, func(w wire.Expiry) bool { return w.Summary() == e.Summary() })
@@ -124,12 +124,12 @@ func (n *Notifier) reportExpiring(ctx context.Context) error {
 			continue
 		}
 		if !known {
-			n.enqueue(queued{Event: wire.NotifyExpiring, At: now, Summary: e.Summary(), Expiry: &e})
+			n.enqueue(queuedEvent{Event: wire.NotifyExpiring, At: now, Summary: e.Summary(), Expiry: &e})
 		}
 		warned = append(warned, e)
 	}
 
-	n.changed = n.changed || len(warned) != len(n.state.Warned)
+	n.stateDirty = n.stateDirty || len(warned) != len(n.state.Warned)
 	n.state.Warned = warned
 	return nil
 }

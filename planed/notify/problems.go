@@ -15,21 +15,21 @@ import (
 const (
 	// problemsIntervalRounds is how often the Notifier reads the overview, in rounds.
 	problemsIntervalRounds = 6
-	// resolvedAfter is how many rounds a problem must stay away, so that a disk near its limit is reported once.
-	resolvedAfter = 60
+	// resolvedAfterRounds is how many rounds a problem must stay away, so that a disk near its limit is reported once.
+	resolvedAfterRounds = 60
 )
 
 // reportProblems queues the start and the end of each problem whose kind has no events of its own.
 func (n *Notifier) reportProblems(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.problemsRead) < problemsIntervalRounds*n.Policy.MinInterval() {
+	if now.Sub(n.problemsPolledAt) < problemsIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 	doc, err := n.Overview(ctx)
 	if err != nil {
 		return err
 	}
-	n.problemsRead = now
+	n.problemsPolledAt = now
 	earlier := n.problemChangedAt
 	n.problemChangedAt = map[string]time.Time{}
 	isDue := func(key string, delay time.Duration) bool {
@@ -51,23 +51,23 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 			delete(gone, key)
 			if n.state.Problems[key] == "" && isDue(key, kind.NotifyDelay+p.ExtraDelay) {
 				n.state.Problems[key] = p.Summary
-				n.enqueue(queued{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
+				n.enqueue(queuedEvent{Event: wire.NotifyProblem, At: now, Kind: kind.Name, Summary: p.Summary})
 			}
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(gone)) {
-		if isDue(key, resolvedAfter*n.Policy.MinInterval()) {
-			n.resolve(key, now)
+		if isDue(key, resolvedAfterRounds*n.Policy.MinInterval()) {
+			n.markResolved(key, now)
 		}
 	}
 	return nil
 }
 
-func (n *Notifier) resolve(key string, now time.Time) {
+func (n *Notifier) markResolved(key string, now time.Time) {
 	kind, _, _ := strings.Cut(key, "/")
 	if alertkind.ByName(kind).NotifyMode == alertkind.StartAndEnd {
-		n.enqueue(queued{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
+		n.enqueue(queuedEvent{Event: wire.NotifyResolved, At: now, Kind: kind, Summary: "resolved: " + n.state.Problems[key]})
 	}
 	delete(n.state.Problems, key)
-	n.changed = true
+	n.stateDirty = true
 }

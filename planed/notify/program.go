@@ -30,9 +30,9 @@ type Program string
 // chatHosts are the services for which webhook.sh needs no NOTIFY_FORMAT, and that only show the summary.
 var chatHosts = []string{"hooks.slack.com", "discord.com", "discordapp.com", "chat.googleapis.com", "ntfy.sh"}
 
-// ReachesPeople reports whether the program is one of fleet's scripts, and delivers to mail or a chat. No parser then depends on
+// IsMailOrChat reports whether the program is one of fleet's scripts, and delivers to mail or a chat. No parser then depends on
 // its events.
-func (p Program) ReachesPeople(getenv func(string) string) bool {
+func (p Program) IsMailOrChat(getenv func(string) string) bool {
 	switch filepath.Base(string(p)) {
 	case "mail.sh":
 		return getenv("NOTIFY_SMTP") != ""
@@ -57,10 +57,10 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not exit within %s", programTimeout))
 	defer cancel()
 
-	var stderr firstBytes
+	var stderr cappedBuffer
 	cmd := exec.CommandContext(ctx, string(p))
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(append(input, '\n')), &stderr
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), forPlanedOnly), "FLEET_EVENT="+doc.Event, "FLEET_SUMMARY="+doc.Summary)
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), isSystemdNotifyVar), "FLEET_EVENT="+doc.Event, "FLEET_SUMMARY="+doc.Summary)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a child in the background can keep standard error open
@@ -77,16 +77,16 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	return err
 }
 
-// forPlanedOnly reports whether an environment variable belongs to systemd's notification protocol. The
+// isSystemdNotifyVar reports whether an environment variable belongs to systemd's notification protocol. The
 // operator's program must not inherit such variables.
-func forPlanedOnly(variable string) bool {
+func isSystemdNotifyVar(variable string) bool {
 	return strings.HasPrefix(variable, "NOTIFY_SOCKET=") || strings.HasPrefix(variable, "WATCHDOG_")
 }
 
-// firstBytes keeps the first maxStderr bytes and discards the rest.
-type firstBytes []byte
+// cappedBuffer keeps the first maxStderr bytes and discards the rest.
+type cappedBuffer []byte
 
-func (b *firstBytes) Write(p []byte) (int, error) {
+func (b *cappedBuffer) Write(p []byte) (int, error) {
 	*b = append(*b, p[:min(len(p), maxStderr-len(*b))]...)
 	return len(p), nil
 }

@@ -71,7 +71,7 @@ func TestOnlyMailAndChatsReachPeople(t *testing.T) {
 		{"/opt/page-somebody", "https://hooks.slack.com/services/x", "text", false},
 	} {
 		env := map[string]string{"NOTIFY_SMTP": "smtp://localhost", "NOTIFY_URL": c.url, "NOTIFY_FORMAT": c.format}
-		if got := c.program.ReachesPeople(func(name string) string { return env[name] }); got != c.want {
+		if got := c.program.IsMailOrChat(func(name string) string { return env[name] }); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -17,16 +17,16 @@ var histories = flag.Int("histories", 40, "the number of random histories")
 
 // claims says what each event tells the receiver about its machines.
 var claims = map[string]cause{
-	wire.NotifyAbsent:        {kind: absent, begins: true},
-	wire.NotifyManyAbsent:    {kind: absent, begins: true},
+	wire.NotifyAbsent:        {kind: absent, isStart: true},
+	wire.NotifyManyAbsent:    {kind: absent, isStart: true},
 	wire.NotifyReturned:      {kind: absent},
 	wire.NotifyManyReturned:  {kind: absent},
-	wire.NotifyBlocked:       {kind: blocked, begins: true},
-	wire.NotifyManyBlocked:   {kind: blocked, begins: true},
+	wire.NotifyBlocked:       {kind: blocked, isStart: true},
+	wire.NotifyManyBlocked:   {kind: blocked, isStart: true},
 	wire.NotifyUnblocked:     {kind: blocked},
 	wire.NotifyManyUnblocked: {kind: blocked},
-	wire.NotifyWarning:       {kind: unhealthy, begins: true},
-	wire.NotifyManyWarnings:  {kind: unhealthy, begins: true},
+	wire.NotifyWarning:       {kind: unhealthy, isStart: true},
+	wire.NotifyManyWarnings:  {kind: unhealthy, isStart: true},
 	wire.NotifyRecovered:     {kind: unhealthy},
 	wire.NotifyManyRecovered: {kind: unhealthy},
 }
@@ -40,7 +40,7 @@ func TestLastMessageAboutEachMachineIsTrue(t *testing.T) {
 					p.restartGrouped()
 				}
 
-				machines := p.kiosks(minWave + 1)
+				machines := p.kiosks(minWaveSize + 1)
 				for range 3 {
 					for range 15 {
 						p.randomStep(random, machines)
@@ -77,7 +77,7 @@ func (p *plane) randomStep(random *rand.Rand, machines []string) {
 }
 
 // checkBeliefs replays the accepted messages, and compares what they say with the machines. A problem may be repeated
-// only after the recovery in between was rejected passAfter times.
+// only after the recovery in between was rejected overtakeAfterFailures times.
 func (p *plane) checkBeliefs() {
 	believed := map[string]problem{}
 	rejected := map[condition]int{}
@@ -92,19 +92,19 @@ func (p *plane) checkBeliefs() {
 		for _, m := range machines {
 			c := condition{m.ID, claim.kind}
 			if !isAccepted {
-				if !claim.begins {
+				if !claim.isStart {
 					rejected[c]++
 				}
 				continue
 			}
 
 			had := believed[m.ID]&claim.kind != 0
-			isRelapse := had && claim.begins && rejected[c] >= passAfter
+			isRelapse := had && claim.isStart && rejected[c] >= overtakeAfterFailures
 			delete(rejected, c)
 			if isRelapse {
 				continue
 			}
-			if had == claim.begins {
+			if had == claim.isStart {
 				p.t.Fatalf("%q is repeated or out of order for %s, in %q", doc.Summary, m.ID, p.sent)
 			}
 			believed[m.ID] ^= claim.kind

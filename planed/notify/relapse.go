@@ -8,18 +8,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A recovery that the receiver keeps rejecting must not hide the machine's next problem. After passAfter failures, that
+// A recovery that the receiver keeps rejecting must not hide the machine's next problem. After overtakeAfterFailures failures, that
 // problem is sent anyway, and the outdated recovery is withdrawn. It is withdrawn only once the problem is sent, so the
 // last message about a machine stays true. A recovery never withdraws a report of a problem.
 
 // isRecovery reports whether the event says that a group's problem has ended, and all its machines are known.
-func (q *queued) isRecovery() bool {
+func (q *queuedEvent) isRecovery() bool {
 	recoveries := []string{wire.NotifyManyReturned, wire.NotifyManyUnblocked, wire.NotifyManyRecovered}
 	return q.Machines != nil && q.Group != nil && slices.Contains(recoveries, q.Event)
 }
 
 // withdrawRecoveries takes machines whose problem was just sent out of the unsent recoveries among the earlier events.
-func withdrawRecoveries(earlier []queued, topic problem, machines ...string) {
+func withdrawRecoveries(earlier []queuedEvent, topic problem, machines ...string) {
 	relapsed := map[string]bool{}
 	for _, id := range machines {
 		relapsed[id] = true
@@ -27,13 +27,13 @@ func withdrawRecoveries(earlier []queued, topic problem, machines ...string) {
 
 	for i := range earlier {
 		if q := &earlier[i]; !q.done && q.isRecovery() && q.Topic == topic {
-			q.remove(relapsed)
+			q.removeMachines(relapsed)
 		}
 	}
 }
 
-// remove takes machines out of a recovery.
-func (q *queued) remove(ids map[string]bool) {
+// removeMachines takes machines out of a recovery.
+func (q *queuedEvent) removeMachines(ids map[string]bool) {
 	rest := slices.DeleteFunc(slices.Clone(q.Machines), func(id string) bool { return ids[id] })
 	if len(rest) == len(q.Machines) {
 		return
@@ -53,31 +53,31 @@ func (q *queued) remove(ids map[string]bool) {
 	why := cause{kind: q.Topic}
 	if len(rest) == 1 {
 		single := wire.Notification{Machine: wire.Machine{ID: named[0].ID, Name: named[0].Name}}
-		describe(&single, why)
+		fillNotification(&single, why)
 		q.Summary = single.Summary
 		return
 	}
 	_, predicate := why.describe()
-	q.Summary = fmt.Sprintf("%d machines %s: %s", len(rest), predicate, examples(named, len(rest)))
+	q.Summary = fmt.Sprintf("%d machines %s: %s", len(rest), predicate, sampleNames(named, len(rest)))
 }
 
-// relapseOf takes a condition that the machine has, and that counts as reported. If the receiver has kept rejecting a
+// scheduleRelapse takes a condition that the machine has, and that counts as reported. If the receiver has kept rejecting a
 // recovery in between, it returns the schedule for reporting the condition again. Otherwise it returns nil.
-func (n *Notifier) relapseOf(c condition, now time.Time) *scheduled {
-	switch s := n.waiting[c]; {
-	case s == nil, s.relapse:
+func (n *Notifier) scheduleRelapse(c condition, now time.Time) *pendingEvent {
+	switch s := n.unreported[c]; {
+	case s == nil, s.isRelapse:
 		return s
-	case s.failures >= passAfter, s.rejectedBefore:
-		return &scheduled{noticed: now, due: now.Add(n.debounceDelay(c.kind, true)), relapse: true}
+	case s.failures >= overtakeAfterFailures, s.endsUnsentRelapse:
+		return &pendingEvent{noticedAt: now, dueAt: now.Add(n.debounceDelay(c.kind, true)), isRelapse: true}
 	}
 	return nil
 }
 
-// changeOf returns the schedule for a condition that has begun or ended since it was last reported.
-func (n *Notifier) changeOf(c condition, begins bool, now time.Time) *scheduled {
-	s := n.waiting[c]
-	if s != nil && !s.relapse {
+// scheduleChange returns the schedule for a condition that has begun or ended since it was last reported.
+func (n *Notifier) scheduleChange(c condition, begins bool, now time.Time) *pendingEvent {
+	s := n.unreported[c]
+	if s != nil && !s.isRelapse {
 		return s
 	}
-	return &scheduled{noticed: now, due: now.Add(n.debounceDelay(c.kind, begins)), rejectedBefore: s != nil}
+	return &pendingEvent{noticedAt: now, dueAt: now.Add(n.debounceDelay(c.kind, begins)), endsUnsentRelapse: s != nil}
 }

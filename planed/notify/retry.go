@@ -11,92 +11,94 @@ import "time"
 const (
 	// maxDelayRounds limits the timer, in rounds. A retry can take two more rounds to start, which makes two minutes.
 	maxDelayRounds = 10
-	// downAfter is how many new messages must fail in a row before the receiver counts as down.
-	downAfter = 2
-	// A message is dropped when it has failed for keepRounds (over eleven hours), and at least minAttempts times.
-	keepRounds  = 4096
-	minAttempts = 12
+	// downAfterFailures is how many new messages must fail in a row before the receiver counts as down.
+	downAfterFailures = 2
+	// A message is dropped when it has failed for dropAfterRounds (over eleven hours), and at least minAttempts times.
+	dropAfterRounds = 4096
+	minAttempts     = 12
 )
 
-// delivery is the history of one message. It is not saved, so a restart treats every message as new.
-type delivery struct {
-	firstFailure time.Time
-	lastFailure  int64 // the value of retryTimer.failures after it; 0 for a new message
-	failures     int
+// deliveryHistory is the history of one message. It is not saved, so a restart treats every message as new.
+type deliveryHistory struct {
+	firstFailureAt time.Time
+	lastFailureSeq int64 // the value of retryTimer.failureSeq after it; 0 for a new message
+	failures       int
 }
 
-func (d *delivery) isDropped(round time.Duration) bool {
-	return d.failures >= minAttempts && time.Since(d.firstFailure) >= keepRounds*round
+func (d *deliveryHistory) shouldDrop(round time.Duration) bool {
+	return d.failures >= minAttempts && time.Since(d.firstFailureAt) >= dropAfterRounds*round
 }
 
 // retryTimer decides which messages may be sent.
 type retryTimer struct {
 	delay       time.Duration
-	until       time.Time
+	retryAt     time.Time
 	newFailures int  // of new messages, since the last success
-	probed      bool // a new message has failed in this delay
+	probeFailed bool // a new message has failed in this delay
 
 	// Failures are numbered, and the following fields hold such numbers.
-	failures    int64 // the latest
-	beforeRound int64 // the latest when this round began
-	released    int64 // the latest when the timer fired
-	oldest      int64 // the oldest whose message is waiting in this round
-	turn        int64 // the one whose message may be retried in this round, even if the receiver is down
+	failureSeq       int64 // the latest
+	seqAtRoundStart  int64 // the latest when this round began
+	seqAtLastFire    int64 // the latest when the timer fired
+	oldestWaitingSeq int64 // the oldest whose message is waiting in this round
+	nextRetrySeq     int64 // the one whose message may be retried in this round, even if the receiver is down
 }
 
 func (t *retryTimer) beginRound() {
-	t.beforeRound = t.failures
-	t.turn = 0
-	if !time.Now().Before(t.until) {
-		t.released = t.failures
-		if !t.probed {
-			t.turn = t.oldest
+	t.seqAtRoundStart = t.failureSeq
+	t.nextRetrySeq = 0
+	if !time.Now().Before(t.retryAt) {
+		t.seqAtLastFire = t.failureSeq
+		if !t.probeFailed {
+			t.nextRetrySeq = t.oldestWaitingSeq
 		}
-		t.probed = false
+		t.probeFailed = false
 	}
-	t.oldest = 0
+	t.oldestWaitingSeq = 0
 }
 
-// allows reports whether a message may be sent now, and notes that it is waiting.
-func (t *retryTimer) allows(d *delivery) bool {
-	isDown := t.newFailures >= downAfter
+// allowSend reports whether a message may be sent now, and notes that it is waiting.
+func (t *retryTimer) allowSend(d *deliveryHistory) bool {
+	isDown := t.newFailures >= downAfterFailures
 	if d.failures == 0 {
-		return !isDown || !t.probed
+		return !isDown || !t.probeFailed
 	}
-	if t.oldest == 0 || d.lastFailure < t.oldest {
-		t.oldest = d.lastFailure
+	if t.oldestWaitingSeq == 0 || d.lastFailureSeq < t.oldestWaitingSeq {
+		t.oldestWaitingSeq = d.lastFailureSeq
 	}
 	if isDown {
-		return d.lastFailure == t.turn
+		return d.lastFailureSeq == t.nextRetrySeq
 	}
-	return d.lastFailure <= t.released
+	return d.lastFailureSeq <= t.seqAtLastFire
 }
 
-func (t *retryTimer) failedInThisRound(d *delivery) bool { return d.lastFailure > t.beforeRound }
+func (t *retryTimer) failedInThisRound(d *deliveryHistory) bool {
+	return d.lastFailureSeq > t.seqAtRoundStart
+}
 
-func (t *retryTimer) noteSuccess() {
+func (t *retryTimer) recordSuccess() {
 	t.newFailures = 0
 	t.delay = 0
 }
 
-func (t *retryTimer) noteFailure(d *delivery, round time.Duration) {
+func (t *retryTimer) recordFailure(d *deliveryHistory, round time.Duration) {
 	now := time.Now()
 	isNew := d.failures == 0
-	hasFired := !now.Before(t.until)
+	hasFired := !now.Before(t.retryAt)
 	if hasFired || t.delay == 0 {
 		t.delay = min(2*max(t.delay, round), maxDelayRounds*round)
 	}
 	if hasFired || !isNew { // the delay follows the last retry, so that retries that time out leave room for other messages
-		t.until = now.Add(t.delay)
+		t.retryAt = now.Add(t.delay)
 	}
 
 	if isNew {
-		d.firstFailure = now
+		d.firstFailureAt = now
 		t.newFailures++
-		t.probed = true
+		t.probeFailed = true
 	}
 
-	t.failures++
-	d.lastFailure = t.failures
+	t.failureSeq++
+	d.lastFailureSeq = t.failureSeq
 	d.failures++
 }

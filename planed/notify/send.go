@@ -13,8 +13,8 @@ import (
 // must not silence the machine. So, right after another failed attempt, those that cannot contradict it may pass.
 
 const (
-	// passAfter is how often a message must fail before others may pass it.
-	passAfter = 3
+	// overtakeAfterFailures is how often a message must fail before others may pass it.
+	overtakeAfterFailures = 3
 	// everyMachine is the subject of a group whose machines are not all known.
 	everyMachine = "*"
 	// anyProblem is the topic of a message that any other about its subject may contradict.
@@ -23,7 +23,7 @@ const (
 
 // message is an event that is ready to be sent.
 type message struct {
-	*scheduled
+	*pendingEvent
 	subjects   []string // machine IDs, or the kind of a problem
 	topic      problem  // two messages about a subject can contradict each other only if their topics overlap
 	isRecovery bool     // of a group; see relapse.go
@@ -31,21 +31,21 @@ type message struct {
 	send func() (done bool, err error)
 }
 
-// hold says which messages about a subject must wait for the rest of the round.
-type hold struct {
+// messageHold says which messages about a subject must wait for the rest of the round.
+type messageHold struct {
 	all    bool
 	topics problem
-	// outdated has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
-	outdated problem
+	// rejectedRecoveries has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
+	rejectedRecoveries problem
 }
 
-// sendInOrder sends messages, oldest first, for at most roundLimit.
+// sendInOrder sends messages, oldest first, for at most sendBudget.
 func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
-	slices.SortStableFunc(messages, func(a, b message) int { return a.ripe.Compare(b.ripe) })
+	slices.SortStableFunc(messages, func(a, b message) int { return a.readyAt.Compare(b.readyAt) })
 	started := time.Now()
 	for _, m := range messages {
-		hasTime := ctx.Err() == nil && time.Since(started) <= roundLimit
-		if !n.isHeld(m.subjects, m.topic) && n.retry.allows(&m.delivery) && hasTime {
+		hasTime := ctx.Err() == nil && time.Since(started) <= sendBudget
+		if !n.isHeld(m.subjects, m.topic) && n.retry.allowSend(&m.deliveryHistory) && hasTime {
 			done, err := m.send()
 			if err != nil {
 				return err
@@ -54,63 +54,63 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 				continue
 			}
 		}
-		n.holdBehind(m)
+		n.holdLaterMessages(m)
 	}
 
 	return nil
 }
 
 func (n *Notifier) isHeld(subjects []string, topic problem) bool {
-	return n.held[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
-		h := n.held[subject]
-		return h.all || h.topics&topic != 0 || (topic == anyProblem && h.outdated != 0)
+	return n.holdBySubject[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
+		h := n.holdBySubject[subject]
+		return h.all || h.topics&topic != 0 || (topic == anyProblem && h.rejectedRecoveries != 0)
 	})
 }
 
-// holdBehind holds back the messages that must follow m.
-func (n *Notifier) holdBehind(m message) {
+// holdLaterMessages holds back the messages that must follow m.
+func (n *Notifier) holdLaterMessages(m message) {
 	// Any failure in this round counts, because a receiver that seems down gets only one retry per round.
-	keepsFailing := m.failures >= passAfter && n.retry.failures > n.retry.beforeRound
+	keepsFailing := m.failures >= overtakeAfterFailures && n.retry.failureSeq > n.retry.seqAtRoundStart
 	followsRejected := n.isHeld(m.subjects, anyProblem) && !n.isHeld(m.subjects, 0)
 	isStuckToo := m.failures > 0 || n.isHeld(m.subjects, m.topic)
 	mayBePassed := keepsFailing || (followsRejected && isStuckToo)
 	for _, subject := range m.subjects {
-		h := n.held[subject]
+		h := n.holdBySubject[subject]
 		h.all = h.all || !mayBePassed
 		if m.isRecovery && keepsFailing {
-			h.outdated |= m.topic
+			h.rejectedRecoveries |= m.topic
 		} else {
 			h.topics |= m.topic
 		}
-		n.held[subject] = h
+		n.holdBySubject[subject] = h
 	}
 }
 
-// attempt sends a notification if this replica is still the leader. If it returns false, the caller must try again in
+// sendIfLeader sends a notification if this replica is still the leader. If it returns false, the caller must try again in
 // each round.
-func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
-	if !n.retry.allows(&s.delivery) || (n.Election != nil && n.Election.TryLead(ctx) != n.term) {
+func (n *Notifier) sendIfLeader(ctx context.Context, doc *wire.Notification, s *pendingEvent) (done bool) {
+	if !n.retry.allowSend(&s.deliveryHistory) || (n.Election != nil && n.Election.TryLead(ctx) != n.leaderTerm) {
 		return false
 	}
 	return n.send(ctx, doc, s)
 }
 
-func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
+func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *pendingEvent) (done bool) {
 	err := n.Send(ctx, doc)
 	if err == nil || ctx.Err() != nil {
-		n.failure.Store(nil)
-		n.retry.noteSuccess()
+		n.lastSendErr.Store(nil)
+		n.retry.recordSuccess()
 		return err == nil
 	}
 
-	n.failure.Store(new(redact.Addresses(err.Error())))
-	n.retry.noteFailure(&s.delivery, n.Policy.MinInterval())
-	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
-	if s.isDropped(n.Policy.MinInterval()) {
+	n.lastSendErr.Store(new(redact.Addresses(err.Error())))
+	n.retry.recordFailure(&s.deliveryHistory, n.Policy.MinInterval())
+	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.LastSendError())
+	if s.shouldDrop(n.Policy.MinInterval()) {
 		log.Error("the notification program failed too often; dropping the event")
 		return true
 	}
 
-	log.Warn("the notification program failed", "retry_in", time.Until(n.retry.until).Round(time.Second).String())
+	log.Warn("the notification program failed", "retry_in", time.Until(n.retry.retryAt).Round(time.Second).String())
 	return false
 }

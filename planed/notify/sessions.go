@@ -18,7 +18,7 @@ const sessionsIntervalRounds = 6
 // or when another session has taken the place of one. A lower count is only recorded, because the user has dealt with it.
 func (n *Notifier) reportSessions(ctx context.Context) error {
 	now := time.Now()
-	selection := store.Selection{Blocker: machine.TermSessions, Policy: n.Policy, Now: now}
+	selection := store.Selection{Blocker: machine.SessionsIndexCode, Policy: n.Policy, Now: now}
 	found, err := n.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, math.MaxInt)
 	if err != nil {
 		return err
@@ -33,18 +33,18 @@ func (n *Notifier) reportSessions(ctx context.Context) error {
 		if !current[id] {
 			delete(n.state.Sessions, id)
 			delete(n.state.SessionNotices, id)
-			n.changed = true
+			n.stateDirty = true
 		}
 	}
 
 	for id, s := range n.sessionsDue {
-		if !current[id] && now.After(s.due) {
+		if !current[id] && now.After(s.dueAt) {
 			delete(n.sessionsDue, id)
 		}
 	}
 
 	for id := range current { // in random order, so that the time limit starves no machine
-		if err := n.reportSessionsOf(ctx, id, now); err != nil || time.Since(now) > roundLimit {
+		if err := n.reportSessionsOf(ctx, id, now); err != nil || time.Since(now) > sendBudget {
 			return err
 		}
 	}
@@ -53,12 +53,12 @@ func (n *Notifier) reportSessions(ctx context.Context) error {
 }
 
 func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Time) error {
-	s := cmp.Or(n.sessionsDue[id], new(scheduled))
+	s := cmp.Or(n.sessionsDue[id], new(pendingEvent))
 	if s.failures == 0 {
-		s.noticed = now
+		s.noticedAt = now
 	}
 
-	doc, err := n.about(ctx, id, s)
+	doc, err := n.newNotification(ctx, id, s)
 	if doc == nil {
 		return err
 	}
@@ -68,13 +68,13 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 	baseline := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
 	notices := wire.SessionNoticesOf(doc.Machine.Facts)
 	baselineNotices := min(notices, n.state.SessionNotices[id]) // a restored disk lowers the total
-	if (counts != baseline || notices != baselineNotices) && !now.Before(s.due) {
+	if (counts != baseline || notices != baselineNotices) && !now.Before(s.dueAt) {
 		doc.Event = wire.NotifySessions
 		doc.Summary = cmp.Or(doc.Machine.Name, id) + ": " + counts.String()
-		if n.attempt(ctx, doc, s) {
+		if n.sendIfLeader(ctx, doc, s) {
 			baseline = counts
 			baselineNotices = notices
-			s = &scheduled{due: now.Add(sessionsIntervalRounds * n.Policy.MinInterval())}
+			s = &pendingEvent{dueAt: now.Add(sessionsIntervalRounds * n.Policy.MinInterval())}
 		}
 		n.sessionsDue[id] = s
 	}
@@ -82,7 +82,7 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 	if baseline != reported || baselineNotices != n.state.SessionNotices[id] {
 		n.state.Sessions[id] = baseline
 		n.state.SessionNotices[id] = baselineNotices
-		n.changed = true
+		n.stateDirty = true
 	}
 
 	return nil

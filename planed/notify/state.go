@@ -12,27 +12,27 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// state is the content of Config.File.
+// state is the content of Config.StateFile.
 type state struct {
 	Reported map[string]problem `json:"reported"` // by machine ID
 	Audit    uint64             `json:"audit"`    // the last audit entry that was read
 	Orders   []endedOrder       `json:"orders"`
 	// An older planed ignores the following fields.
-	Outbox []queued      `json:"outbox,omitempty"`
+	Outbox []queuedEvent `json:"outbox,omitempty"`
 	Warned []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
 	Paused []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
 	// Problems has the summaries of the other reported problems, by KIND/SUBJECT.
 	Problems map[string]string `json:"problems,omitempty"`
 	// Checks has the failing checks of the machines that were reported as unhealthy, by machine ID.
-	Checks map[string]knownChecks `json:"checks,omitempty"`
+	Checks map[string]reportedChecks `json:"checks,omitempty"`
 	// Sessions has the reported counts, by machine ID.
 	Sessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
 	// SessionNotices has the reported wire.FactSessionNotices of the same machines.
 	SessionNotices map[string]uint64 `json:"session_notices,omitempty"`
 }
 
-// maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
-const maxState = 512 << 20
+// maxStateBytes is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
+const maxStateBytes = 512 << 20
 
 // isLeader reports whether this replica sends the notifications. If the replica has just become the leader,
 // isLeader first loads the previous leader's state.
@@ -42,27 +42,27 @@ func (n *Notifier) isLeader(ctx context.Context) bool {
 	}
 
 	term := n.Election.TryLead(ctx)
-	if term != 0 && term != n.term {
-		if n.term = term; n.load(ctx) != nil {
-			n.term = 0
+	if term != 0 && term != n.leaderTerm {
+		if n.leaderTerm = term; n.loadState(ctx) != nil {
+			n.leaderTerm = 0
 			return false
 		}
 		n.Log.Info("this replica is now responsible for sending notifications")
 	}
 
 	if term == 0 {
-		n.failure.Store(nil) // only the leader can clear it by sending
+		n.lastSendErr.Store(nil) // only the leader can clear it by sending
 	}
 	if term != 0 {
-		n.outage.ledAt = time.Now()
+		n.outage.lastLeaderAt = time.Now()
 	}
 
 	return term != 0
 }
 
-// load reads the saved state. A replica tries the database first, and then Config.File. Without a usable
+// loadState reads the saved state. A replica tries the database first, and then Config.StateFile. Without a usable
 // state, the Notifier reports all current conditions, but skips orders that have already ended.
-func (n *Notifier) load(ctx context.Context) error {
+func (n *Notifier) loadState(ctx context.Context) error {
 	var b []byte
 	last, err := n.Store.AuditHead(ctx)
 	if err == nil && n.Election != nil {
@@ -72,28 +72,28 @@ func (n *Notifier) load(ctx context.Context) error {
 		return err
 	}
 
-	n.stuckRead = time.Time{}
+	n.stuckPolledAt = time.Time{}
 	n.state = state{}
-	n.waiting = map[condition]*scheduled{}
-	n.changed = n.Election != nil && b == nil
+	n.unreported = map[condition]*pendingEvent{}
+	n.stateDirty = n.Election != nil && b == nil
 	if b == nil {
-		b, err = durable.ReadPrivate(n.File, maxState)
+		b, err = durable.ReadPrivate(n.StateFile, maxStateBytes)
 	}
 	if err == nil {
 		err = json.Unmarshal(b, &n.state)
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			n.Log.Warn("cannot read which notifications were sent; some will be sent again", "file", n.File, "error", err.Error())
+			n.Log.Warn("cannot read which notifications were sent; some will be sent again", "file", n.StateFile, "error", err.Error())
 		}
-		n.state, n.changed = state{Audit: last.Seq}, true
+		n.state, n.stateDirty = state{Audit: last.Seq}, true
 	}
 
 	if n.state.Reported == nil {
 		n.state.Reported = map[string]problem{}
 	}
 	if n.state.Checks == nil {
-		n.state.Checks = map[string]knownChecks{}
+		n.state.Checks = map[string]reportedChecks{}
 	}
 	if n.state.Sessions == nil {
 		n.state.Sessions = map[string]wire.SessionCounts{}
@@ -103,32 +103,32 @@ func (n *Notifier) load(ctx context.Context) error {
 		n.state.SessionNotices = map[string]uint64{}
 	}
 
-	n.sessionsDue = map[string]*scheduled{}
+	n.sessionsDue = map[string]*pendingEvent{}
 	if n.state.Problems == nil {
 		n.state.Problems = map[string]string{}
 	}
 
 	n.state.Audit = min(n.state.Audit, last.Seq) // a restore shortens the audit log
-	n.save()
+	n.saveState()
 	return nil
 }
 
-// save stores the state if it has changed. After a failure, the next round tries again.
-func (n *Notifier) save() {
-	if !n.changed {
+// saveState stores the state if it has changed. After a failure, the next round tries again.
+func (n *Notifier) saveState() {
+	if !n.stateDirty {
 		return
 	}
 
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Election != nil {
-		if err = n.Election.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
-			os.Remove(n.File) // the local file is now stale, and would cause duplicate notifications after a restore
+		if err = n.Election.Save(context.Background(), n.leaderTerm, b); err == nil { // must also work during shutdown
+			os.Remove(n.StateFile) // the local file is now stale, and would cause duplicate notifications after a restore
 		}
 	} else if err == nil {
-		err = durable.WriteFile(n.File, b, 0o600)
+		err = durable.WriteFile(n.StateFile, b, 0o600)
 	}
 
-	if n.changed = err != nil; n.changed {
+	if n.stateDirty = err != nil; n.stateDirty {
 		n.Log.Warn("cannot record which notifications were sent", "error", err.Error())
 	}
 }

@@ -14,15 +14,15 @@ import (
 // order.
 const stuckIntervalRounds = 6
 
-// findStuck updates n.stuck, and queues one event for each batch that has paused.
+// findStuck updates n.stuckMachines, and queues one event for each batch that has paused.
 func (n *Notifier) findStuck(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.stuckRead) < stuckIntervalRounds*n.Policy.MinInterval() {
+	if now.Sub(n.stuckPolledAt) < stuckIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 
 	finder := attention.Finder{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
-	machines, err := finder.Stuck(ctx)
+	machines, err := finder.StuckMachines(ctx)
 	if err != nil {
 		return err
 	}
@@ -32,8 +32,8 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		return err
 	}
 
-	n.stuckRead = now
-	n.stuck = machines
+	n.stuckPolledAt = now
+	n.stuckMachines = machines
 	var paused []string
 	for _, b := range batches {
 		name := b.Submitter + "/" + b.ID
@@ -44,12 +44,12 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		if !known {
 			b.Schema = wire.SchemaBatch
 			summary := fmt.Sprintf("batch %s of %s is paused, because %d of %d machines went silent", b.ID, b.By(), b.Counts.Silent, b.Counts.All)
-			n.enqueue(queued{Event: wire.NotifyBatchPaused, At: now, Summary: summary, Batch: &b})
+			n.enqueue(queuedEvent{Event: wire.NotifyBatchPaused, At: now, Summary: summary, Batch: &b})
 		}
 		paused = append(paused, name)
 	}
 
-	n.changed = n.changed || len(paused) != len(n.state.Paused)
+	n.stateDirty = n.stateDirty || len(paused) != len(n.state.Paused)
 	n.state.Paused = paused
 	return nil
 }

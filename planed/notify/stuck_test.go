@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.By, f func(*order.Order, *machine.Row)) error {
+func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.Requester, f func(*order.Order, *machine.Row)) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, t := range p.problems {
@@ -22,7 +22,7 @@ func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.By
 	return nil
 }
 
-func (p *plane) Batches(context.Context, store.BatchFilter, machine.By) ([]wire.Batch, error) {
+func (p *plane) Batches(context.Context, store.BatchFilter, machine.Requester) ([]wire.Batch, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.batch.State != wire.BatchPaused {

@@ -20,9 +20,9 @@ var (
 )
 
 const (
-	// SmallBatch is the size of the largest batch whose machines the plane tells to poll again after FastPollInterval, instead of
+	// MaxSmallBatchSize is the size of the largest batch whose machines the plane tells to poll again after FastPollInterval, instead of
 	// waiting for their next check-in. The code calls that fast polling.
-	SmallBatch = 10
+	MaxSmallBatchSize = 10
 	// FastPollInterval is how long a fast-polling machine waits between its claims.
 	FastPollInterval = wire.MinNextS * time.Second
 	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
@@ -31,8 +31,8 @@ const (
 	// The machine's claims are then at most InteractivePollInterval apart.
 	InteractivePollWindow   = 10 * time.Minute
 	InteractivePollInterval = 5 * time.Second
-	// QuickStep is how long a batch's waiting machines keep polling for a slot after the last one was taken.
-	QuickStep = time.Minute
+	// SlotPollWindow is how long a batch's waiting machines keep polling for a slot after the last one was taken.
+	SlotPollWindow = time.Minute
 )
 
 // FastPollDelay returns how long a fast-polling machine waits before it polls again, given the time since its last order.
@@ -61,11 +61,11 @@ type Batch struct {
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
 	// The next five fields are kept only for a paced batch. The counts begin at 0 in each round.
-	ClaimedOrders []Slot `json:"flight,omitempty"`
-	Holds         []Hold `json:"holds,omitempty"`
-	Succeeded     int    `json:"succeeded,omitempty"`
-	Failed        int    `json:"failed,omitempty"`
-	Slow          bool   `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
+	ClaimedOrders []Slot     `json:"flight,omitempty"`
+	Holds         []SlotHold `json:"holds,omitempty"`
+	Succeeded     int        `json:"succeeded,omitempty"`
+	Failed        int        `json:"failed,omitempty"`
+	Slow          bool       `json:"slow,omitempty"` // some orders have succeeded, and none within SlotPollWindow
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
 	// The next six fields are kept only for a release. The first three repeat those of the batch's wire.BatchAbout.
@@ -76,8 +76,8 @@ type Batch struct {
 	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
 	Listed    bool              `json:"listed,omitempty"`  // the last call of Release.Judge recorded the batch as good
 
-	Open   int     `json:"open,omitempty"`   // how many orders have Extra.Open
-	Result *Result `json:"result,omitempty"` // nil while Open is not 0
+	Open   int          `json:"open,omitempty"`   // how many orders have Extra.Open
+	Result *BatchResult `json:"result,omitempty"` // nil while Open is not 0
 }
 
 // Slot is one unit of a paced batch's concurrency, taken by an order that its machine has claimed. For example, --parallel 10 allows
@@ -85,7 +85,7 @@ type Batch struct {
 type Slot struct {
 	Number uint64 `json:"n"`
 	Heard  int64  `json:"heard"` // the machine was not silent at this time
-	// SilentAt is when the plane found the machine silent, or 0. Order.Silent is false for a while after the plane
+	// SilentAt is when the plane found the machine silent, or 0. Order.IsSilent is false for a while after the plane
 	// restarts, so this is stored to keep a restart from resuming a paused batch.
 	SilentAt int64 `json:"silent_at,omitempty"`
 	// SilentBeforeRound means that the machine was already silent when the batch was retried. Neither its silence nor
@@ -93,35 +93,37 @@ type Slot struct {
 	SilentBeforeRound bool `json:"excused,omitempty"`
 }
 
-// Result describes a batch whose orders have all ended, so that a list of batches need not read the orders.
-type Result struct {
+// BatchResult describes a batch whose orders have all ended, so that a list of batches need not read the orders.
+type BatchResult struct {
 	Tally
 	NotedAt time.Time `json:"noted_at"` // when the plane found that the last order has ended
 }
 
 // NewBatch returns a batch without orders. The store must set its number.
-func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
-	b := &Batch{ID: s.ID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+func NewBatch(s *wire.BatchSubmission, by machine.Requester, now time.Time) *Batch {
+	b := &Batch{ID: s.ID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.CreatedAt), SubmittedAt: now.UTC(), Pacing: s.Pacing}
 	if s.About != nil {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release
 		b.CatchesUp = s.About.CatchesUp
-		b.Managed = b.Release != nil && managesMark(by, b.Release)
+		b.Managed = b.Release != nil && managesRelease(by, b.Release)
 		b.Promotion = s.About.Promotion()
 	}
 	return b
 }
 
 // SubmittedBy reports whether this user submitted the batch, and not an earlier user with the same name.
-func (b *Batch) SubmittedBy(by machine.By) bool { return isPerson(by, b.Submitter, b.NamedAt) }
+func (b *Batch) SubmittedBy(by machine.Requester) bool { return isPerson(by, b.Submitter, b.NamedAt) }
 
-// SeesAll reports whether a user is allowed to see every order of the batch.
-func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.SubmittedBy(by) }
+// FullyVisibleTo reports whether a user is allowed to see every order of the batch.
+func (b *Batch) FullyVisibleTo(by machine.Requester) bool {
+	return by.ManagesAll() || b.SubmittedBy(by)
+}
 
-// Small reports whether the batch is small enough that its machines are told to poll again soon. See SmallBatch.
-func (b *Batch) Small() bool { return b.Size <= SmallBatch }
+// IsSmall reports whether the batch is small enough that its machines are told to poll again soon. See MaxSmallBatchSize.
+func (b *Batch) IsSmall() bool { return b.Size <= MaxSmallBatchSize }
 
-// FreesSlotSoon reports whether a slot is likely to become free within QuickStep, so that waiting machines should
+// FreesSlotSoon reports whether a slot is likely to become free within SlotPollWindow, so that waiting machines should
 // keep polling. Otherwise they learn of a free slot at a regular check-in, so that a long wait causes no extra traffic
 // (R45).
 func (b *Batch) FreesSlotSoon(now time.Time) bool {
@@ -132,11 +134,11 @@ func (b *Batch) FreesSlotSoon(now time.Time) bool {
 	for _, h := range b.Holds {
 		last = Later(last, h.EndedAt)
 	}
-	return !b.Slow && now.Sub(last).Abs() < QuickStep
+	return !b.Slow && now.Sub(last).Abs() < SlotPollWindow
 }
 
-// Accepts returns an error unless the submission can add orders to the batch.
-func (b *Batch) Accepts(s *wire.BatchSubmission) error {
+// CheckSubmission returns an error unless the submission can add orders to the batch.
+func (b *Batch) CheckSubmission(s *wire.BatchSubmission) error {
 	switch {
 	case s.Pacing != b.Pacing:
 		return ErrPacing
@@ -148,7 +150,7 @@ func (b *Batch) Accepts(s *wire.BatchSubmission) error {
 
 // Add adds a new order to the batch, as its machine's current order. "replaces" is true if the machine has an order
 // from an earlier round. The first order of a new round resets the pacing.
-func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.By) (events []audit.Event) {
+func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.Requester) (events []audit.Event) {
 	b.Interactive = s.Interactive
 	if s.Round > b.Round {
 		b.beginRound(s.Round)
@@ -179,7 +181,7 @@ func (b *Batch) beginRound(round int) {
 		b.ClaimedOrders[i].SilentBeforeRound = p.SilentBeforeRound || p.SilentAt != 0
 	}
 
-	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.SilentAt != 0 })
+	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool { return h.SilentAt != 0 })
 	for i := range b.Holds {
 		b.Holds[i].Succeeded, b.Holds[i].Failed = false, false
 	}
@@ -190,18 +192,18 @@ func (b *Batch) event(now time.Time, actor, action string) audit.Event {
 	return audit.Event{At: now, Actor: actor, Action: action, Subject: "batch:" + b.Submitter + "/" + b.ID, Detail: detail}
 }
 
-// paces reports whether the pacing can still hold back an order in this round.
-func (b *Batch) paces() bool {
-	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.inCanaries()
+// isPacingActive reports whether the pacing can still hold back an order in this round.
+func (b *Batch) isPacingActive() bool {
+	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.awaitsCanaries()
 }
 
 func (b *Batch) slotIndex(number uint64) int {
 	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
 }
 
-// Note updates the batch's counts and slots, and o.Extra.Open. Call it once after each change to an order's state or
+// RecordOrderChange updates the batch's counts and slots, and o.Extra.Open. Call it once after each change to an order's state or
 // owner.
-func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
+func (b *Batch) RecordOrderChange(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Extra.Open && o.Ended():
 		b.Open--
@@ -217,32 +219,32 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	}
 
 	i := b.slotIndex(o.Number)
-	if o.WithMachine() {
-		if i < 0 && b.paces() {
+	if o.IsHeldByMachine() {
+		if i < 0 && b.isPacingActive() {
 			b.ClaimedOrders = append(b.ClaimedOrders, Slot{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
 		}
 		return nil
 	}
 
 	silentBeforeRound := i >= 0 && b.ClaimedOrders[i].SilentBeforeRound
-	b.free(o.Number)
-	if silentBeforeRound || !b.paces() {
+	b.freeSlot(o.Number)
+	if silentBeforeRound || !b.isPacingActive() {
 		return nil
 	}
 
 	failed := b.Failed
-	events := b.count(o, now)
-	if o.Ended() && o.Extra.Return != (Return{}) {
-		b.Holds = append(b.Holds, Hold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Extra.Return,
+	events := b.countResult(o, now)
+	if o.Ended() && o.Extra.Return != (ReturnCondition{}) {
+		b.Holds = append(b.Holds, SlotHold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Extra.Return,
 			Succeeded: o.Succeeded(), Failed: b.Failed > failed})
 	}
 
 	return events
 }
 
-// Forget removes an order from the batch after its record was deleted. "current" is true if no retry has replaced it.
-func (b *Batch) Forget(number uint64, extra Extra, current bool) {
-	b.free(number)
+// RemoveOrder removes an order from the batch after its record was deleted. "current" is true if no retry has replaced it.
+func (b *Batch) RemoveOrder(number uint64, extra Extra, current bool) {
+	b.freeSlot(number)
 	if extra.Open {
 		b.Open--
 	}
@@ -252,17 +254,17 @@ func (b *Batch) Forget(number uint64, extra Extra, current bool) {
 	}
 }
 
-// free frees the slot of an order without counting a result.
-func (b *Batch) free(number uint64) {
+// freeSlot frees the slot of an order without counting a result.
+func (b *Batch) freeSlot(number uint64) {
 	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
-	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.Number == number })
+	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool { return h.Number == number })
 }
 
-// count adds the result of an order, if it has one, and closes the batch if the pacing says so.
-func (b *Batch) count(o *Order, now time.Time) []audit.Event {
+// countResult adds the result of an order, if it has one, and closes the batch if the pacing says so.
+func (b *Batch) countResult(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Succeeded():
-		b.Slow = (b.Slow || b.Succeeded == 0) && o.EndedAt.Sub(o.ClaimedAt) >= QuickStep
+		b.Slow = (b.Slow || b.Succeeded == 0) && o.EndedAt.Sub(o.ClaimedAt) >= SlotPollWindow
 		b.Succeeded++
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
@@ -275,16 +277,16 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 
 func (b *Batch) countFailure(now time.Time) []audit.Event {
 	b.Failed++
-	if b.Closed != "" || !b.tooMany(b.Failed) {
+	if b.Closed != "" || !b.isTooManyFailures(b.Failed) {
 		return nil
 	}
 	b.close(wire.BatchFailed, "plane", now)
 	return []audit.Event{b.event(now, "plane", "batch.fail")}
 }
 
-// tooMany reports whether this number of failures stops the batch.
-func (b *Batch) tooMany(failures int) bool {
-	return (failures > 0 && b.inCanaries()) || (b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed)
+// isTooManyFailures reports whether this number of failures stops the batch.
+func (b *Batch) isTooManyFailures(failures int) bool {
+	return (failures > 0 && b.awaitsCanaries()) || (b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed)
 }
 
 func (b *Batch) close(state, actor string, now time.Time) {
@@ -294,7 +296,7 @@ func (b *Batch) close(state, actor string, now time.Time) {
 
 // Cancel closes the batch at a user's request. It does nothing if the batch is already closed, or if all its orders
 // were submitted and have ended. The store must then withdraw its waiting orders.
-func (b *Batch) Cancel(by machine.By, now time.Time) []audit.Event {
+func (b *Batch) Cancel(by machine.Requester, now time.Time) []audit.Event {
 	if b.Closed != "" || (b.Open == 0 && b.Machines >= b.Size) {
 		return nil
 	}
@@ -302,35 +304,35 @@ func (b *Batch) Cancel(by machine.By, now time.Time) []audit.Event {
 	return []audit.Event{b.event(now, by.Actor, "batch.cancel")}
 }
 
-// Withdraw cancels an order of a closed batch.
-func (b *Batch) Withdraw(o *Order, now time.Time) []audit.Event {
+// WithdrawOrder cancels an order of a closed batch.
+func (b *Batch) WithdrawOrder(o *Order, now time.Time) []audit.Event {
 	if b.Closed == wire.BatchFailed {
 		return o.Withdraw(wire.OrderBatchFailed, b.ClosedBy, now)
 	}
 	return o.Withdraw("", b.ClosedBy, now)
 }
 
-// Overdue returns the numbers of the orders whose machines count as silent unless they have renewed their claims. The
-// store needs to load the renewal times of only these orders for Listen.
-func (b *Batch) Overdue(now time.Time) (numbers []uint64) {
+// OverdueOrders returns the numbers of the orders whose machines count as silent unless they have renewed their claims. The
+// store needs to load the renewal times of only these orders for UpdateSilence.
+func (b *Batch) OverdueOrders(now time.Time) (numbers []uint64) {
 	for _, p := range b.ClaimedOrders {
-		if p.overdue(now) {
+		if p.isOverdue(now) {
 			numbers = append(numbers, p.Number)
 		}
 	}
 	return numbers
 }
 
-func (p Slot) overdue(now time.Time) bool {
+func (p Slot) isOverdue(now time.Time) bool {
 	return p.SilentAt != 0 || now.Sub(time.UnixMilli(p.Heard)) > Lease
 }
 
-// Listen updates which of the batch's machines are silent, and reports whether anything changed. renewed() returns when
+// UpdateSilence updates which of the batch's machines are silent, and reports whether anything changed. renewed() returns when
 // an order's machine last reported on it. "opened" is when the plane started.
-func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
+func (b *Batch) UpdateSilence(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
 	for i := range b.ClaimedOrders {
 		p := &b.ClaimedOrders[i]
-		if !p.overdue(now) {
+		if !p.isOverdue(now) {
 			continue
 		}
 
@@ -349,16 +351,16 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 	return changed
 }
 
-// Silent reports whether Listen or Observe has found the machine of this order silent.
-func (b *Batch) Silent(number uint64) bool {
+// IsOrderSilent reports whether UpdateSilence or UpdateHolds has found the machine of this order silent.
+func (b *Batch) IsOrderSilent(number uint64) bool {
 	i := b.slotIndex(number)
 	return (i >= 0 && b.ClaimedOrders[i].SilentAt != 0) ||
-		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
+		slices.ContainsFunc(b.Holds, func(h SlotHold) bool { return h.Number == number && h.SilentAt != 0 })
 }
 
-// Gate returns the reason why the batch's pacing holds back its waiting orders, or "" if one more can be delivered. It
+// HoldReason returns the reason why the batch's pacing holds back its waiting orders, or "" if one more can be delivered. It
 // ignores Closed.
-func (b *Batch) Gate() string {
+func (b *Batch) HoldReason() string {
 	var occupied, silent int
 	for _, p := range b.ClaimedOrders {
 		switch {
@@ -378,9 +380,9 @@ func (b *Batch) Gate() string {
 		}
 	}
 
-	pacing, proven := b.Pacing, b.proven()
+	pacing, proven := b.Pacing, b.provenSuccesses()
 	switch {
-	case b.tooMany(b.Failed + silent):
+	case b.isTooManyFailures(b.Failed + silent):
 		return wire.OrderWaitsSilent
 	case proven < pacing.Canary && proven+occupied >= pacing.Canary:
 		return wire.OrderWaitsCanary
@@ -396,7 +398,7 @@ func (b *Batch) Gate() string {
 // Finish records the result of a batch whose orders have all ended. A batch of one machine gets no audit event, because
 // the event of its order says the same.
 func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
-	b.Result = &Result{t, now.UTC()}
+	b.Result = &BatchResult{t, now.UTC()}
 	if b.Size < 2 {
 		return nil
 	}

@@ -6,7 +6,7 @@
 //
 // A claim is a machine's request for its next order. A slot lets one order run under a batch's pacing, as with
 // --parallel. A round is one attempt at a batch, and each retry starts a new one. A machine is silent if it has claimed
-// an order and stopped reporting on it (see Order.Silent).
+// an order and stopped reporting on it (see Order.IsSilent).
 //
 // # Invariants of an order
 //
@@ -22,11 +22,11 @@
 //     too old to answer, the order ends as interrupted, with wire.OrderForgotten. An order with phases
 //     is in the journal across boots, and is therefore listed. Only the machine can take its report back.
 //   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
-//     report from the machine then corrects the outcome (see Order.final).
+//     report from the machine then corrects the outcome (see Order.isOutcomeCertain).
 //
 // # Invariants of a batch (R42)
 //
-//   - A waiting order is handed out only if its batch is not closed and Batch.Gate is empty. The same transaction adds
+//   - A waiting order is handed out only if its batch is not closed and Batch.HoldReason is empty. The same transaction adds
 //     the order to Batch.ClaimedOrders, so two claims cannot take one slot.
 //   - An order leaves Batch.ClaimedOrders only when its record says that the machine does not have it. Its result is counted
 //     in the same step, and therefore once.
@@ -42,11 +42,11 @@
 // # Invariants of a release
 //
 //   - A waiting order is not handed out while an order of a later version of its release waits or runs on the same
-//     machine. That is computed from the queue at each claim (see Arrange), so the earlier order is free again however
+//     machine. That is computed from the queue at each claim (see ApplyReleaseRules), so the earlier order is free again however
 //     the later one ends.
 //   - The plane cannot read an order, so it cannot verify its mark (release and version). Until a machine confirms it, a mark acts only on
 //     orders that its submitter may cancel (see Rank), and only until its own order has ended.
-//   - A waiting order is not handed out while its basis conflicts with the machine's row (see Entry.ConflictsWith). That is
+//   - A waiting order is not handed out while its basis conflicts with the machine's row (see QueueEntry.ConflictsWith). That is
 //     also computed at each claim, so undoing the change frees the order. The plane neither changes nor cancels it.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Extra.Release cannot move it back.
@@ -59,7 +59,7 @@
 //   - It never hands out an order with Extra.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
 //     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
 //     another table. At worst, it then cancels the order.
-//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.Gate. A result that only such a planed
+//   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.HoldReason. A result that only such a planed
 //     has seen therefore counts before the next order is handed out.
 //
 // # Running alongside a planed without holds
@@ -81,7 +81,7 @@
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
 // powers off is not awaited.
 //
-// The machines of a SmallBatch poll after they claim an order, and again after they finish it. The delay starts at 2 seconds,
+// The machines of a MaxSmallBatchSize poll after they claim an order, and again after they finish it. The delay starts at 2 seconds,
 // and grows to 5 for a user at a terminal, or to 12 for a script or a command with --no-input.
 //
 // # Taken IDs

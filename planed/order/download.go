@@ -5,10 +5,10 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// RecordDownload stores the download progress from a report that Report has applied. Unlike the state, progress can
+// RecordDownload stores the download progress from a report that ApplyReport has applied. Unlike the state, progress can
 // change any number of times, so the caller must not treat such a report as a change of state.
 func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
-	if r.Download == nil || !o.downloads() {
+	if r.Download == nil || !o.isDownloading() {
 		return false
 	}
 
@@ -16,7 +16,7 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	d.SizeBytes = max(d.SizeBytes, 0)
 	d.ReceivedBytes = min(max(d.ReceivedBytes, 0), d.SizeBytes)
 	if d.StuckReason != "" {
-		d.StuckReason = machine.Code(d.StuckReason)
+		d.StuckReason = machine.SanitizeCode(d.StuckReason)
 	}
 
 	changed = d != o.Extra.Download
@@ -24,6 +24,6 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	return changed
 }
 
-func (o *Order) downloads() bool {
+func (o *Order) isDownloading() bool {
 	return o.State == wire.OrderRunning && o.Extra.Phase == wire.PhaseDownload
 }

@@ -10,28 +10,28 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// WentWrong reports whether the order failed in a way that needs attention. An order that a user stopped does not
+// NeedsAttention reports whether the order failed in a way that needs attention. An order that a user stopped does not
 // count, unless its undo failed. A successful order counts if files from --fetch are missing.
-func (o *Order) WentWrong(now time.Time) bool {
+func (o *Order) NeedsAttention(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		(o.Extra.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
-	return o.LacksFiles || (o.Voided() && o.Extra.NeedsDecision) || (o.Failed(now) && !stopped)
+	return o.LacksFiles || (o.IsVoided() && o.Extra.NeedsDecision) || (o.Failed(now) && !stopped)
 }
 
-// Void ends the order for a restore, or for the recovery from a rollback.
-func (o *Order) Void(actor string, now time.Time) []audit.Event {
+// VoidForRestore ends the order for a restore, or for the recovery from a rollback.
+func (o *Order) VoidForRestore(actor string, now time.Time) []audit.Event {
 	o.Extra.NeedsDecision = !o.Extra.Relay && o.Extra.Release == nil // a sync repeats the orders of a release
 	o.Extra.Machine = o.Machine                                      // as in Dismiss
-	return o.End(wire.OrderPlaneRestored, actor, now)
+	return o.EndWithoutReport(wire.OrderPlaneRestored, actor, now)
 }
 
-// Voided reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it
+// IsVoided reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it
 // should still run.
-func (o *Order) Voided() bool { return wire.OrderVoided(o.State, o.Code) }
+func (o *Order) IsVoided() bool { return wire.OrderVoided(o.State, o.Code) }
 
-// CannotGoWrong reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.
-func (o *Order) CannotGoWrong() bool {
-	return o.final() && !o.Failed(o.EndedAt) && !o.LacksFiles && !o.Voided()
+// EndedWithoutFailure reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.
+func (o *Order) EndedWithoutFailure() bool {
+	return o.isOutcomeCertain() && !o.Failed(o.EndedAt) && !o.LacksFiles && !o.IsVoided()
 }
 
 // OutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
@@ -47,10 +47,10 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 }
 
 // BatchOrID returns the ID of the order's batch, or the order's own ID if it has no batch.
-func (o *Order) BatchOrID() string { return cmp.Or(o.Extra.Batch, o.GivenID()) }
+func (o *Order) BatchOrID() string { return cmp.Or(o.Extra.Batch, o.OriginalID()) }
 
 // Dismiss records that a user has seen the failure.
-func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
+func (o *Order) Dismiss(by machine.Requester, now time.Time) audit.Event {
 	o.Extra.Resolved = true
 	o.Extra.Machine = o.Machine // an order that a planed without batches has accepted lacks it
 	return o.event(now, by.Actor, "order.dismiss", "")
@@ -61,8 +61,8 @@ func (o *Order) IsSameJob(other *Order) bool {
 	return o.Replaces != "" && o.Replaces == other.Replaces && o.Submitter == other.Submitter
 }
 
-// BringsUpToDate reports whether the order updates the agent or the member list. If such an order succeeds, the
+// UpdatesAgentOrMembers reports whether the order updates the agent or the member list. If such an order succeeds, the
 // failures of earlier orders of the same kind no longer matter.
-func (o *Order) BringsUpToDate() bool {
+func (o *Order) UpdatesAgentOrMembers() bool {
 	return o.Extra.Kind == wire.KindUpdate || wire.IsTeamSync(o.Extra.Kind, o.Extra.Batch)
 }

@@ -17,13 +17,13 @@ const (
 )
 
 // Pollers returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as many as the batch has
-// slots, but at least SmallBatch and at most maxPollers.
+// slots, but at least MaxSmallBatchSize and at most maxPollers.
 func (b *Batch) Pollers() int {
 	slots := b.Pacing.Parallel
 	if slots == 0 {
 		slots = max(b.Pacing.Canary, b.Pacing.MaxFailed+b.Succeeded)
 	}
-	return min(max(slots, SmallBatch), maxPollers)
+	return min(max(slots, MaxSmallBatchSize), maxPollers)
 }
 
 // WaitList spreads out the polling of machines that are waiting for a slot in a paced batch, so that the plane gets about
@@ -40,7 +40,7 @@ type WaitList struct {
 
 // Join puts a machine on the list if one of its orders is waiting only for a slot that should be free soon, and returns
 // how long it should wait before polling again. It returns IdlePollInterval if there is no such order, or if the list is full.
-func (l *WaitList) Join(queue []Entry, c Claim, now time.Time) time.Duration {
+func (l *WaitList) Join(queue []QueueEntry, c Claim, now time.Time) time.Duration {
 	if e := firstAwaitingSlot(queue, c, now); e != nil {
 		return l.join(e, now)
 	}
@@ -48,18 +48,18 @@ func (l *WaitList) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 }
 
 // firstAwaitingSlot returns the first order that is waiting only for a slot, in a batch that should free one soon, or nil.
-func firstAwaitingSlot(queue []Entry, c Claim, now time.Time) *Entry {
+func firstAwaitingSlot(queue []QueueEntry, c Claim, now time.Time) *QueueEntry {
 	for i := range queue {
 		e := &queue[i]
-		paced := e.Gate == wire.OrderWaitsCanary || e.Gate == wire.OrderWaitsSlot
-		if paced && e.FreesSlotSoon && e.ready(c, now) && !behind(queue, e, now) {
+		paced := e.HoldReason == wire.OrderWaitsCanary || e.HoldReason == wire.OrderWaitsSlot
+		if paced && e.FreesSlotSoon && e.isReady(c, now) && !waitsForOtherOrder(queue, e, now) {
 			return e
 		}
 	}
 	return nil
 }
 
-func (l *WaitList) join(e *Entry, now time.Time) time.Duration {
+func (l *WaitList) join(e *QueueEntry, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

@@ -45,7 +45,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 				return true
 			}
 
-			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsSlot, FreesSlotSoon: true, Pollers: pollers, ExpiresAt: now.Add(time.Hour)}}
+			queue := []QueueEntry{{Number: b.number, HoldReason: wire.OrderWaitsSlot, FreesSlotSoon: true, Pollers: pollers, ExpiresAt: now.Add(time.Hour)}}
 			b.ask = took + waitList.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
@@ -71,7 +71,7 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 		if goal := c.spread + steps*(c.work+FastPollInterval); took > goal {
 			t.Errorf("%+v: the batch takes %s, want at most %s", c, took, goal)
 		}
-		if limit := max(c.parallel, SmallBatch) * int(took/FastPollInterval+1) * 5 / 4; fastPolls > limit {
+		if limit := max(c.parallel, MaxSmallBatchSize) * int(took/FastPollInterval+1) * 5 / 4; fastPolls > limit {
 			t.Errorf("%+v: %d invited claims in %s, want at most %d", c, fastPolls, took, limit)
 		}
 	}
@@ -80,9 +80,9 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 func TestWaitListForgetsMachinesThatStopAsking(t *testing.T) {
 	var waitList WaitList
 	join := func(number uint64, gate string, at time.Time) time.Duration {
-		return waitList.Join([]Entry{{Number: number, Gate: gate, FreesSlotSoon: true, Pollers: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+		return waitList.Join([]QueueEntry{{Number: number, HoldReason: gate, FreesSlotSoon: true, Pollers: MaxSmallBatchSize, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
 	}
-	for number := range uint64(waitersPerPoller * SmallBatch) {
+	for number := range uint64(waitersPerPoller * MaxSmallBatchSize) {
 		if wait := join(number, wire.OrderWaitsSlot, now); wait >= time.Minute {
 			t.Fatalf("machine %d must wait for %s", number, wait)
 		}

@@ -59,18 +59,18 @@ func (m *model) find(id string) *Order {
 
 // claim does what a store does when the machine claims an order.
 func (m *model) claim(have []string) *Order {
-	var queue []Entry
+	var queue []QueueEntry
 	for _, o := range m.orders {
 		if o.StateAt(m.now) == wire.OrderExpired && !o.Ended() {
 			o.Expire(m.now)
 		}
 		if !o.Ended() {
-			queue = append(queue, o.Entry())
+			queue = append(queue, o.QueueEntry())
 		}
 	}
 
 	for {
-		i := Next(queue, Claim{Have: have, Idle: len(have) == 0}, m.now)
+		i := NextToDeliver(queue, Claim{OrderIDs: have, Idle: len(have) == 0}, m.now)
 		if i < 0 {
 			return nil
 		}
@@ -86,7 +86,7 @@ func (m *model) claim(have []string) *Order {
 
 func (m *model) report(faults bool, id string, r wire.OrderReport) bool {
 	m.note("the machine reports that %s is %s", id, r.State)
-	return m.request(faults, func() { m.find(id).Report(&r, m.now) })
+	return m.request(faults, func() { m.find(id).ApplyReport(&r, m.now) })
 }
 
 // exchange does what agentd does after a check-in: it reports the states of its orders, and claims and

@@ -10,7 +10,7 @@ import (
 )
 
 // ruledQueue is like queue, and also knows the words for the Extra and the batch of an order.
-func ruledQueue(list string) []Entry {
+func ruledQueue(list string) []QueueEntry {
 	all := queue(strings.Split(list, ",")...)
 	for i := range all {
 		e := &all[i]
@@ -28,27 +28,27 @@ func ruledQueue(list string) []Entry {
 			e.Extra.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
 		}
 
-		e.Small = slices.Contains(words, "small")
+		e.InSmallBatch = slices.Contains(words, "small")
 		e.FreesSlotSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
 			e.Extra.NotBefore = now.Add(time.Minute)
 		}
 		if slices.Contains(words, "paced") {
-			e.Gate = wire.OrderWaitsCanary
+			e.HoldReason = wire.OrderWaitsCanary
 		}
 		if slices.Contains(words, "paused") {
-			e.Gate = wire.OrderWaitsSilent
+			e.HoldReason = wire.OrderWaitsSilent
 		}
 	}
 
 	return all
 }
 
-func holding(q []Entry, holds string) Claim {
-	c := Claim{Idle: true, Holds: holds}
+func holding(q []QueueEntry, holds string) Claim {
+	c := Claim{Idle: true, HoldReason: holds}
 	for _, e := range q {
 		if e.Claimed {
-			c.Have = append(c.Have, e.ID)
+			c.OrderIDs = append(c.OrderIDs, e.ID)
 		}
 	}
 	return c
@@ -79,7 +79,7 @@ func TestNextFollowsTurnsRepairsAndPacing(t *testing.T) {
 		{"paced repair,tonight repair", "", -1},
 	} {
 		q := ruledQueue(c.queue)
-		if got := Next(q, holding(q, c.holds), now); got != c.want {
+		if got := NextToDeliver(q, holding(q, c.holds), now); got != c.want {
 			t.Errorf("%s with the hold %q: entry %d is next, want %d", c.queue, c.holds, got, c.want)
 		}
 	}
@@ -113,8 +113,8 @@ func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 	} {
 		q := ruledQueue(list)
 		last := example(q[len(q)-1].Number)
-		last.Explain(q, now)
-		if got := strings.Join(last.Waits, ","); got != want {
+		last.SetWaitReasons(q, now)
+		if got := strings.Join(last.WaitReasons, ","); got != want {
 			t.Errorf("%s: the last order waits for %q, want %q", list, got, want)
 		}
 	}
@@ -125,14 +125,14 @@ func TestGuardSurvivesStorage(t *testing.T) {
 	o.Extra.NeedsBatches = true
 	o.RetryAt = now.Add(time.Second)
 
-	stored := o.Stored()
+	stored := o.ForStorage()
 	if stored.RetryAt.Before(now.AddDate(1000, 0, 0)) {
 		t.Errorf("a planed without batches would hand out the order at %s", stored.RetryAt)
 	}
 
-	var e Entry
-	b, _ := o.Entry().MarshalBinary()
-	if err := e.UnmarshalBinary(b); err != nil || !e.Hidden {
+	var e QueueEntry
+	b, _ := o.QueueEntry().MarshalBinary()
+	if err := e.UnmarshalBinary(b); err != nil || !e.HiddenFromOldPlane {
 		t.Fatalf("UnmarshalBinary: got %+v, error %v; want Hidden = true and no error", e, err)
 	}
 
@@ -154,7 +154,7 @@ func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
 		{wire.ReasonSignal, 0, wire.LifecycleStopped},
 	} {
 		m := &wire.Machine{Lifecycle: wire.MachineLifecycle{State: wire.LifecycleStopped, Reason: &c.reason, Since: wire.TimeOf(now)}}
-		if got := new(Order).waitsFor(m, now.Add(c.after)); !slices.Equal(got, []string{c.want}) {
+		if got := new(Order).machineWaitReasons(m, now.Add(c.after)); !slices.Equal(got, []string{c.want}) {
 			t.Errorf("%+v: the order waits for %q", c, got)
 		}
 	}
@@ -184,13 +184,13 @@ func TestOrdersPassUpdateThatWaitsForShell(t *testing.T) { // R42
 			q := ruledQueue(c.queue)
 			claim := holding(q, "")
 			claim.Idle = c.idle
-			if got := Next(q, claim, now); got != c.want {
+			if got := NextToDeliver(q, claim, now); got != c.want {
 				t.Errorf("got entry %d, want %d", got, c.want)
 			}
 
-			Remember(q, claim, now)
+			RecordClaim(q, claim, now)
 			last := len(q) - 1
-			if got, want := behind(q, &q[last], now), c.want != last; got != want {
+			if got, want := waitsForOtherOrder(q, &q[last], now), c.want != last; got != want {
 				t.Errorf("the last order is shown as waiting: got %t, want %t", got, want)
 			}
 		})

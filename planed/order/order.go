@@ -15,18 +15,18 @@ const (
 	// Lease is the longest time allowed between a machine's reports on a claimed order. After that, the
 	// plane shows the machine as silent.
 	Lease = 5 * time.Minute
-	// KeptFor is how long the plane keeps the record of an order that has ended.
-	KeptFor = 30 * 24 * time.Hour
-	// retryAfter is how long the plane holds back an order after the machine has returned it. Meanwhile,
+	// Retention is how long the plane keeps the record of an order that has ended.
+	Retention = 30 * 24 * time.Hour
+	// retryDelay is how long the plane holds back an order after the machine has returned it. Meanwhile,
 	// the machine gets other orders.
-	retryAfter = 30 * time.Second
+	retryDelay = 30 * time.Second
 	// IdlePollInterval is how often a machine polls for orders when the plane has not announced any.
 	IdlePollInterval = 15 * time.Minute
 )
 
 // Errors returned when an order is submitted or cancelled.
 var (
-	ErrTaken   = errors.New("the machine already has a different order with this ID")
+	ErrIDTaken = errors.New("the machine already has a different order with this ID")
 	ErrStarted = errors.New("the machine has already claimed the order")
 	ErrEnded   = errors.New("the order has already ended")
 )
@@ -61,17 +61,17 @@ type Order struct {
 	EndedAt     time.Time `json:"ended_at,omitzero"`
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
-	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order, plus Grace
-	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
-	Awaits    string    `json:"-"` // see Return.Awaits; set by the store
-	Retrying  bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
-	Extra     Extra     `json:"-"` // stored separately
-	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
+	RenewedAt   time.Time `json:"-"` // when the machine last reported that it has the order, plus SilenceGrace
+	FoundSilent bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
+	Awaits      string    `json:"-"` // see Return.Awaits; set by the store
+	Retrying    bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
+	Extra       Extra     `json:"-"` // stored separately
+	WaitReasons []string  `json:"-"` // why the queue or the batch holds the order back; set by SetWaitReasons
 }
 
 // New returns a new order. The store must set its number.
-func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	extra := Extra{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
+func New(s *wire.OrderSubmission, by machine.Requester, owner string, now time.Time) *Order {
+	extra := Extra{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.CreatedAt)}
 	extra.Window.Daily = s.Window
 	extra.Basis = s.Basis
 	extra.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
@@ -93,8 +93,8 @@ func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *O
 	}
 }
 
-// Submitted returns the audit event for a new order.
-func (o *Order) Submitted(by machine.By) audit.Event {
+// SubmittedEvent returns the audit event for a new order.
+func (o *Order) SubmittedEvent(by machine.Requester) audit.Event {
 	return o.event(o.SubmittedAt, by.Actor, "order.submit", "")
 }
 
@@ -123,16 +123,16 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 // Ended reports whether the order has ended.
 func (o *Order) Ended() bool { return wire.OrderEnded(o.State) }
 
-// WithMachine reports whether the machine has the order.
-func (o *Order) WithMachine() bool {
+// IsHeldByMachine reports whether the machine has the order.
+func (o *Order) IsHeldByMachine() bool {
 	return o.State == wire.OrderClaimed || o.State == wire.OrderRunning
 }
 
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *Order) Succeeded() bool { return o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0 }
 
-// EndAt returns when the order ended or expired, or the zero time if it has done neither.
-func (o *Order) EndAt(now time.Time) time.Time {
+// EffectiveEnd returns when the order ended or expired, or the zero time if it has done neither.
+func (o *Order) EffectiveEnd(now time.Time) time.Time {
 	if o.StateAt(now) == wire.OrderExpired {
 		return o.ExpiresAt
 	}
@@ -157,13 +157,13 @@ func (o *Order) Failed(now time.Time) bool {
 	return finished && !exitedZero && !o.Extra.Relay
 }
 
-// Silent reports whether the machine has the order, but has not reported about it within Lease, or
+// IsSilent reports whether the machine has the order, but has not reported about it within Lease, or
 // has not returned within ReturnTimeout after the order's end.
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
-// receive reports. However, an order that was found silent before then stays silent (see Order.Unheard).
-func (o *Order) Silent(now, opened time.Time) bool {
+// receive reports. However, an order that was found silent before then stays silent (see Order.FoundSilent).
+func (o *Order) IsSilent(now, opened time.Time) bool {
 	if o.Awaits != "" {
-		return o.Unheard || overdueReturn(o.EndedAt, now, opened)
+		return o.FoundSilent || isReturnOverdue(o.EndedAt, now, opened)
 	}
 	last := o.ClaimedAt
 	for _, t := range []time.Time{o.RenewedAt, opened} {
@@ -171,18 +171,18 @@ func (o *Order) Silent(now, opened time.Time) bool {
 			last = t
 		}
 	}
-	return o.WithMachine() && (o.Unheard || now.Sub(last) > Lease)
+	return o.IsHeldByMachine() && (o.FoundSilent || now.Sub(last) > Lease)
 }
 
-// Grace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
+// SilenceGrace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
 // can reboot the machine, or cut its network until wire.DefaultVerifyTimeout has passed and the undo has run, and it must keep
 // its slot in the batch meanwhile. The store adds the result to the time of each renewal, so that this also works on a
 // replica that does not know about phases.
 //
 // "interval" is the time between the machine's check-ins. If a renewal fails, the machine repeats it after the next
 // one.
-func (o *Order) Grace(interval time.Duration) time.Duration {
-	if renewal := o.Renewal(interval); renewal > 0 {
+func (o *Order) SilenceGrace(interval time.Duration) time.Duration {
+	if renewal := o.RenewalInterval(interval); renewal > 0 {
 		return max(wire.DefaultVerifyTimeout, renewal+interval)
 	}
 	if wire.PhaseRank(o.Extra.Phase) >= wire.PhaseRank(wire.PhaseScript) {
@@ -195,10 +195,10 @@ func (o *Order) Grace(interval time.Duration) time.Duration {
 // idle machine's traffic (R45).
 const checkInsPerRenewal = 6
 
-// Renewal returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
+// RenewalInterval returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
 // phases (wire.OrderLease.RenewS). A soak can take a day, so frequent renewals would undo the savings of a long
 // interval.
-func (o *Order) Renewal(interval time.Duration) time.Duration {
+func (o *Order) RenewalInterval(interval time.Duration) time.Duration {
 	if o.Extra.Phase != wire.PhaseSoak {
 		return 0
 	}
@@ -219,13 +219,13 @@ func (o *Order) Claim(now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.claim", "")}
 }
 
-// TakeBack makes a claimed order wait again, because the machine says that it has not received it.
-func (o *Order) TakeBack() { o.State = wire.OrderWaiting }
+// Requeue makes a claimed order wait again, because the machine says that it has not received it.
+func (o *Order) Requeue() { o.State = wire.OrderWaiting }
 
-// final reports whether the order has ended with an outcome that is certain, either because the machine reported it
+// isOutcomeCertain reports whether the order has ended with an outcome that is certain, either because the machine reported it
 // or because the machine never had the order. An outcome that the plane set after handing out the order is not final:
 // a later report from the machine overrides it.
-func (o *Order) final() bool {
+func (o *Order) isOutcomeCertain() bool {
 	switch o.State {
 	case wire.OrderCancelled, wire.OrderExpired:
 		return o.Claims == 0 && !o.MayHaveRun()
@@ -238,11 +238,11 @@ func (o *Order) final() bool {
 // MayHaveRun reports whether only the machine knows what became of the order: see wire.OrderRecord.MayHaveRun.
 func (o *Order) MayHaveRun() bool { return o.Code == wire.OrderPlaneRestored }
 
-// Report applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
+// ApplyReport applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
 // report that belongs to an earlier claim of this order (see wire.OrderReport.ClaimNumber).
-func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
+func (o *Order) ApplyReport(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
 	late := r.ClaimNumber != 0 && r.ClaimNumber != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
-	if o.final() || late {
+	if o.isOutcomeCertain() || late {
 		return false, nil
 	}
 
@@ -255,9 +255,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		}
 
 		o.StartedAt = time.Time{}
-		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
+		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.SanitizeCode(r.Code), now.UTC().Add(retryDelay)
 		if r.Code == wire.OrderOutsideWindow && o.Extra.Window.Known {
-			o.Blocker = "" // Explain names this reason for as long as it holds
+			o.Blocker = "" // SetWaitReasons names this reason for as long as it holds
 		}
 
 		o.Extra.Window = o.Extra.Window.withHold(o.Blocker != "", now)
@@ -311,7 +311,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		// The machine did start this order, but no longer has a record of it because its journal was lost.
 		state = wire.OrderInterrupted
 	case state == wire.OrderRefused:
-		code = machine.Code(r.Code)
+		code = machine.SanitizeCode(r.Code)
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
 		if r.Proof.WithinLimits() {
@@ -323,17 +323,17 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.Extra.Phase = r.Phase
 		}
 		if r.Code != "" {
-			code = machine.Code(r.Code)
+			code = machine.SanitizeCode(r.Code)
 		}
 		if code != "" && r.Exit != nil && *r.Exit == 0 { // a command that was cut off is never a success
 			o.Exit = new(wire.ExitCutOff)
 		}
 
 		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
-			o.Extra.Warning = machine.Code(r.Warning)
+			o.Extra.Warning = machine.SanitizeCode(r.Warning)
 			o.LacksFiles = r.Warning == wire.OrderFetchFailed
 		} else if r.Warning != "" {
-			o.Extra.Cause = machine.Code(r.Warning)
+			o.Extra.Cause = machine.SanitizeCode(r.Warning)
 		}
 
 		if d := r.Download; d != nil {
@@ -351,9 +351,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	return true, o.end(state, code, "machine:"+o.Machine, now)
 }
 
-// End ends the order without a report from the machine. A waiting order becomes cancelled. A claimed or
+// EndWithoutReport ends the order without a report from the machine. A waiting order becomes cancelled. A claimed or
 // running order becomes interrupted, because its result is unknown.
-func (o *Order) End(code, actor string, now time.Time) []audit.Event {
+func (o *Order) EndWithoutReport(code, actor string, now time.Time) []audit.Event {
 	if o.State == wire.OrderWaiting {
 		return o.Withdraw(code, actor, now)
 	}
@@ -377,8 +377,8 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 
 // Cancel cancels the order at a user's request. It returns ErrStarted for a running order, and also for a claimed
 // one, because the machine could start it at any time. However, a claimed order can be cancelled if "silent" is true
-// (see Order.Silent), because it may never have reached the machine. The code gives the reason, and can be empty.
-func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) ([]audit.Event, error) {
+// (see Order.IsSilent), because it may never have reached the machine. The code gives the reason, and can be empty.
+func (o *Order) Cancel(by machine.Requester, code string, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:
 		return nil, nil
@@ -391,18 +391,18 @@ func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) (
 }
 
 // AskToStop records that a user asked to stop an order that its machine has claimed.
-func (o *Order) AskToStop(by machine.By, now time.Time) audit.Event {
+func (o *Order) AskToStop(by machine.Requester, now time.Time) audit.Event {
 	o.Extra.Stop = wire.StopSent
 	return o.event(now, by.Actor, "order.stop", "")
 }
 
-// StopAnswered records the machine's receipt for the stop.
-func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
+// RecordStopReceipt records the machine's receipt for the stop.
+func (o *Order) RecordStopReceipt(r wire.StopReceipt, now time.Time) []audit.Event {
 	if r.RefusedReason == "" {
 		o.Extra.Stop = wire.StopAccepted
 		return nil
 	}
-	o.Extra.Stop = machine.Code(r.RefusedReason)
+	o.Extra.Stop = machine.SanitizeCode(r.RefusedReason)
 	if o.Extra.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
 		o.Extra.Stop = wire.OrderRefused
 	}
@@ -413,13 +413,13 @@ func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
 // omits the reasons for waiting that depend on the machine's state.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
 	v := wire.OrderRecord{
-		ID:              o.GivenID(),
+		ID:              o.OriginalID(),
 		Machine:         o.Machine,
 		MachineName:     name,
 		Submitter:       o.Submitter,
 		Actor:           o.Extra.Actor,
 		State:           o.StateAt(now),
-		Silent:          o.Silent(now, opened),
+		Silent:          o.IsSilent(now, opened),
 		Code:            o.Code,
 		Exit:            o.Exit,
 		SubmittedAt:     wire.Time{Time: o.SubmittedAt},
@@ -447,7 +447,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Extra.Phase
 	}
-	if d := o.Extra.Download; o.downloads() && d.SizeBytes > 0 {
+	if d := o.Extra.Download; o.isDownloading() && d.SizeBytes > 0 {
 		v.Download = &d
 	}
 	if o.Extra.Downloaded.SizeBytes > 0 {
@@ -456,7 +456,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 
 	switch {
 	case v.State == wire.OrderWaiting:
-		v.WaitsFor = o.waitsFor(m, now)
+		v.WaitsFor = o.machineWaitReasons(m, now)
 	case v.State == wire.OrderExpired:
 		v.EndedAt = wire.TimeOf(o.ExpiresAt)
 	default:

@@ -15,9 +15,9 @@ import (
 
 var (
 	now   = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	mo    = machine.By{Actor: "person:mo", Person: "mo"}
-	ola   = machine.By{Actor: "person:ola", Person: "ola"}
-	admin = machine.By{Actor: "person:dana", Person: "dana", Owner: true}
+	mo    = machine.Requester{Actor: "person:mo", Person: "mo"}
+	ola   = machine.Requester{Actor: "person:ola", Person: "ola"}
+	admin = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
 )
 
 func example(number uint64) *Order {
@@ -33,7 +33,7 @@ func example(number uint64) *Order {
 
 func report(t *testing.T, o *Order, r wire.OrderReport, want string) {
 	t.Helper()
-	if o.Report(&r, now); o.State != want {
+	if o.ApplyReport(&r, now); o.State != want {
 		t.Errorf("after the report %+v, the order is %s, want %s", r, o.State, want)
 	}
 }
@@ -42,10 +42,10 @@ func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 	o, exit := example(1), 3
 	o.Claim(now)
 	for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, Exit: &exit}} {
-		if changed, _ := o.Report(&r, now); !changed {
+		if changed, _ := o.ApplyReport(&r, now); !changed {
 			t.Errorf("the report %s changes nothing", r.State)
 		}
-		if changed, events := o.Report(&r, now); changed || len(events) > 0 {
+		if changed, events := o.ApplyReport(&r, now); changed || len(events) > 0 {
 			t.Errorf("the repeated report %s changes something", r.State)
 		}
 	}
@@ -80,10 +80,10 @@ func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 
 	o = example(1)
 	o.Claim(now)
-	o.End(wire.OrderPlaneRestored, "plane", now)
+	o.EndWithoutReport(wire.OrderPlaneRestored, "plane", now)
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderRunning)
 	o = example(1)
-	o.End(wire.OrderPersonLocked, "plane", now)
+	o.EndWithoutReport(wire.OrderPersonLocked, "plane", now)
 	report(t, o, done, wire.OrderCancelled) // the plane never handed out this order, so it ignores the report
 }
 
@@ -105,7 +105,7 @@ func TestOnlyWaitingOrderCanBeCancelled(t *testing.T) {
 	}
 
 	claim := func(o *Order) { o.Claim(now) }
-	run := func(o *Order) { claim(o); o.Report(&wire.OrderReport{State: wire.OrderRunning}, now) }
+	run := func(o *Order) { claim(o); o.ApplyReport(&wire.OrderReport{State: wire.OrderRunning}, now) }
 	expire := func(o *Order) { o.ExpiresAt = now }
 	for name, c := range map[string]struct{ got, want error }{
 		"waiting":            {cancel(func(*Order) {}, false), nil},
@@ -123,20 +123,20 @@ func TestOnlyWaitingOrderCanBeCancelled(t *testing.T) {
 func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 	o := example(1) // mo submitted it for a machine of ola
 	for by, want := range map[string]bool{"mo": true, "ola": true, "eve": false, "": false} {
-		if got := o.Sees(machine.By{Person: by}); got != want {
+		if got := o.VisibleTo(machine.Requester{Person: by}); got != want {
 			t.Errorf("%q: Sees: got %v, want %v", by, got, want)
 		}
 	}
-	if !o.Sees(admin) {
+	if !o.VisibleTo(admin) {
 		t.Error("an owner of the plane does not see the order")
 	}
 }
 
 // queue returns one entry for each string. A string such as "claimed a" or "alone" contains flags, and optionally a
 // letter that names the order's workspace.
-func queue(words ...string) (all []Entry) {
+func queue(words ...string) (all []QueueEntry) {
 	for i, w := range words {
-		e := Entry{Number: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
+		e := QueueEntry{Number: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
 		for _, f := range strings.Fields(w) {
 			switch f {
 			case "claimed", "lost":
@@ -179,13 +179,13 @@ func TestNextOrder(t *testing.T) { // R38
 		{"back", true, -1},
 	} {
 		q := queue(strings.Split(c.queue, ",")...)
-		claim := Claim{Idle: c.idle, Busy: []Digest{{'b'}}}
+		claim := Claim{Idle: c.idle, BusyWorkspaces: []Digest{{'b'}}}
 		for _, e := range q {
 			if strings.HasPrefix(e.ID, "claimed") {
-				claim.Have = append(claim.Have, e.ID)
+				claim.OrderIDs = append(claim.OrderIDs, e.ID)
 			}
 		}
-		if got := Next(q, claim, now); got != c.want {
+		if got := NextToDeliver(q, claim, now); got != c.want {
 			t.Errorf("%s, idle %v: %d, want %d", c.queue, c.idle, got, c.want)
 		}
 	}
@@ -201,7 +201,7 @@ func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 		"claimed,alone": false,
 		"claimed,plain": true,
 	} {
-		if got := Waiting(queue(strings.Split(words, ",")...)); got != want {
+		if got := MayNeedAnnouncement(queue(strings.Split(words, ",")...)); got != want {
 			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
 		}
 	}
@@ -214,7 +214,7 @@ func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 	key := strings.Repeat("ab", 32)
 	for _, c := range []struct {
-		by   machine.By
+		by   machine.Requester
 		want []uint64
 	}{{mo, []uint64{1}}, {ola, []uint64{1, 2}}, {admin, []uint64{1, 2}}} { // the machine belongs to ola
 		first, second, claimed, other := example(1), example(2), example(3), example(4)
@@ -223,7 +223,7 @@ func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 		claimed.Claim(now)
 		o := example(5)
 		o.Submitter, o.Replaces = c.by.Person, key
-		replaced, err := Admit([]Entry{first.Entry(), second.Entry(), claimed.Entry(), other.Entry()}, o, c.by, Usage{})
+		replaced, err := AdmitToQueue([]QueueEntry{first.QueueEntry(), second.QueueEntry(), claimed.QueueEntry(), other.QueueEntry()}, o, c.by, Usage{})
 
 		var got []uint64
 		for _, e := range replaced {
@@ -236,27 +236,27 @@ func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 }
 
 func TestLimitsOfUnfinishedOrders(t *testing.T) {
-	many := func(n int, submitter string, size int64) []Entry {
-		return slices.Repeat([]Entry{{Submitter: submitter, Size: size}}, n)
+	many := func(n int, submitter string, size int64) []QueueEntry {
+		return slices.Repeat([]QueueEntry{{Submitter: submitter, Size: size}}, n)
 	}
 
 	for _, c := range []struct {
 		name  string
-		queue []Entry
+		queue []QueueEntry
 		held  Usage
 		words string // "": the order is accepted
 	}{
-		{"own", many(maxForPair-1, "mo", 1), Usage{}, ""},
-		{"too many own", many(maxForPair, "mo", 1), Usage{}, "256 unfinished orders of mo for this machine (limit 256)"},
-		{"many of others", many(maxForPair, "eve", 1), Usage{}, ""},
-		{"too many", many(maxForMachine, "eve", 1), Usage{}, "2048 unfinished orders for this machine"},
+		{"own", many(maxPairOrders-1, "mo", 1), Usage{}, ""},
+		{"too many own", many(maxPairOrders, "mo", 1), Usage{}, "256 unfinished orders of mo for this machine (limit 256)"},
+		{"many of others", many(maxPairOrders, "eve", 1), Usage{}, ""},
+		{"too many", many(maxMachineOrders, "eve", 1), Usage{}, "2048 unfinished orders for this machine"},
 		{"too large", many(1, "mo", maxPairBytes), Usage{}, "of mo for this machine would need 32.0 MiB (limit 32 MiB)"},
-		{"machine full", many(1, "eve", maxMachine), Usage{}, "for this machine would need"},
-		{"submitter full", nil, Usage{Submitter: maxSubmitter}, "of mo would need"},
-		{"plane full", nil, Usage{Plane: maxPlane}, "at this plane would need"},
+		{"machine full", many(1, "eve", maxMachineBytes), Usage{}, "for this machine would need"},
+		{"submitter full", nil, Usage{SubmitterBytes: maxSubmitterBytes}, "of mo would need"},
+		{"plane full", nil, Usage{PlaneBytes: maxPlaneBytes}, "at this plane would need"},
 	} {
-		_, err := Admit(c.queue, example(1), mo, c.held)
-		var full *FullError
+		_, err := AdmitToQueue(c.queue, example(1), mo, c.held)
+		var full *QueueFullError
 		if c.words == "" && err != nil || c.words != "" && (!errors.As(err, &full) || !strings.Contains(err.Error(), c.words)) {
 			t.Errorf("%s: submitting an order: got %v, want a limit error only where this case expects one", c.name, err)
 		}
@@ -268,7 +268,7 @@ func FuzzEntry(f *testing.F) {
 	o.WorkspaceDigest, o.Replaces, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
 	o.Claim(now)
 
-	b, err := o.Entry().MarshalBinary()
+	b, err := o.QueueEntry().MarshalBinary()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -276,7 +276,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(b)
 	f.Add(b[:fixedBytes])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var e, again Entry
+		var e, again QueueEntry
 		if e.UnmarshalBinary(b) != nil {
 			return
 		}

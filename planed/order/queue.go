@@ -12,36 +12,36 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Entry holds the fields that the plane needs to manage the queue of a machine. It is derived from the
+// QueueEntry holds the fields that the plane needs to manage the queue of a machine. It is derived from the
 // Order. A queue can have thousands of entries, so they are stored in a compact binary format.
-type Entry struct {
-	Number          uint64
-	ID              string
-	Submitter       string
-	Claimed         bool // the machine has claimed the order
-	Alone           bool
-	Size            int64
-	ExpiresAt       time.Time
-	RetryAt         time.Time
-	WorkspaceDigest Digest
-	Replaces        Digest
-	Hidden          bool // the stored entry makes a planed without batches skip the order
+type QueueEntry struct {
+	Number             uint64
+	ID                 string
+	Submitter          string
+	Claimed            bool // the machine has claimed the order
+	Alone              bool
+	Size               int64
+	ExpiresAt          time.Time
+	RetryAt            time.Time
+	WorkspaceDigest    Digest
+	Replaces           Digest
+	HiddenFromOldPlane bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's Extra and from its batch.
 	Extra           Extra
-	Gate            string          // see Batch.Gate
-	Closed          bool            // the batch is closed
-	Small           bool            // see Batch.Small
+	HoldReason      string          // see Batch.HoldReason
+	BatchClosed     bool            // the batch is closed
+	InSmallBatch    bool            // see Batch.IsSmall
 	FreesSlotSoon   bool            // see Batch.FreesSlotSoon
 	Pollers         int             // see Batch.Pollers
 	VersionEstimate VersionEstimate // see Batch.VersionEstimate
-	Unhealthy       bool            // the order HeedsHealth, and releasestate.Health holds its version
-	Outdated        bool            // see ConflictsWith
-	RolledBack      bool            // see HeldByRollback
-	// Arrange sets the last three fields.
-	AwaitsEarlier bool   // see keepFirstSequence
-	Replaced      bool   // the order must be cancelled for a later version
-	Turn          uint64 // if not 0, the position in the queue, instead of Number
+	Unhealthy       bool            // the order RespectsHealthHold, and releasestate.Health holds its version
+	BasisConflicts  bool            // see ConflictsWith
+	HeldForRollback bool            // see HeldByRollback
+	// ApplyReleaseRules sets the last three fields.
+	AwaitsEarlierRelease bool   // see orderFirstInstalls
+	Replaced             bool   // the order must be cancelled for a later version
+	QueuePosition        uint64 // if not 0, the position in the queue, instead of Number
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
@@ -54,11 +54,11 @@ func digestOf(s string) (d Digest) {
 	return d
 }
 
-// Entry returns the order's entry in the queue of its machine.
-func (o *Order) Entry() Entry {
-	return Entry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
+// QueueEntry returns the order's entry in the queue of its machine.
+func (o *Order) QueueEntry() QueueEntry {
+	return QueueEntry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
 		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces),
-		Hidden: o.Extra.NeedsBatches, Extra: o.Extra}
+		HiddenFromOldPlane: o.Extra.NeedsBatches, Extra: o.Extra}
 }
 
 const (
@@ -69,7 +69,7 @@ const (
 const fixedBytes = 1 + 3*8 + 2*16
 
 // MarshalBinary encodes the entry. It omits Number, which is already part of the entry's key in the store.
-func (e Entry) MarshalBinary() ([]byte, error) {
+func (e QueueEntry) MarshalBinary() ([]byte, error) {
 	var flags byte
 	if e.Claimed {
 		flags |= flagClaimed
@@ -77,32 +77,32 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	if e.Alone {
 		flags |= flagAlone
 	}
-	if e.Hidden {
+	if e.HiddenFromOldPlane {
 		e.RetryAt = compat.HiddenRetryAt
 	}
 
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
-	b = binary.BigEndian.AppendUint64(b, uint64(milli(e.ExpiresAt)))
-	b = binary.BigEndian.AppendUint64(b, uint64(milli(e.RetryAt)))
+	b = binary.BigEndian.AppendUint64(b, uint64(toMilli(e.ExpiresAt)))
+	b = binary.BigEndian.AppendUint64(b, uint64(toMilli(e.RetryAt)))
 	b = append(append(b, e.WorkspaceDigest[:]...), e.Replaces[:]...)
 	b = append(append(b, byte(len(e.ID))), e.ID...)
 	return append(b, e.Submitter...), nil
 }
 
-var errEntry = errors.New("an entry in the order queue is damaged")
+var errMalformedEntry = errors.New("an entry in the order queue is damaged")
 
 // UnmarshalBinary reads what MarshalBinary wrote.
-func (e *Entry) UnmarshalBinary(b []byte) error {
+func (e *QueueEntry) UnmarshalBinary(b []byte) error {
 	if len(b) <= fixedBytes || len(b) < fixedBytes+1+int(b[fixedBytes]) {
-		return errEntry
+		return errMalformedEntry
 	}
 
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
-	e.Hidden = e.RetryAt.Equal(compat.HiddenRetryAt)
-	if e.Hidden {
+	e.HiddenFromOldPlane = e.RetryAt.Equal(compat.HiddenRetryAt)
+	if e.HiddenFromOldPlane {
 		e.RetryAt = time.Time{}
 	}
 
@@ -113,7 +113,7 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-func milli(t time.Time) int64 {
+func toMilli(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -130,49 +130,49 @@ func fromMilli(n int64) time.Time {
 // Limits on unfinished orders. An order with a short command takes about 1 KiB. The per-submitter limits keep
 // one user from filling a machine's queue or the plane's storage.
 const (
-	maxForPair    = 256 // orders per submitter and machine
-	maxPairBytes  = 32 << 20
-	maxForMachine = 2048
-	maxMachine    = 128 << 20
-	maxSubmitter  = 512 << 20 // bytes per submitter, across all machines
-	maxPlane      = 2 << 30
+	maxPairOrders     = 256 // orders per submitter and machine
+	maxPairBytes      = 32 << 20
+	maxMachineOrders  = 2048
+	maxMachineBytes   = 128 << 20
+	maxSubmitterBytes = 512 << 20 // bytes per submitter, across all machines
+	maxPlaneBytes     = 2 << 30
 )
 
-// FullError is the error for an order that would exceed a limit.
-type FullError struct{ text string }
+// QueueFullError is the error for an order that would exceed a limit.
+type QueueFullError struct{ text string }
 
-func (e *FullError) Error() string { return e.text }
+func (e *QueueFullError) Error() string { return e.text }
 
-func tooMany(of string, n, limit int) error {
-	return &FullError{fmt.Sprintf("there are %d unfinished orders %s (limit %d)", n, of, limit)}
+func errTooManyOrders(of string, n, limit int) error {
+	return &QueueFullError{fmt.Sprintf("there are %d unfinished orders %s (limit %d)", n, of, limit)}
 }
 
-func tooLarge(of string, size, limit int64) error {
-	return &FullError{fmt.Sprintf("with this order, the unfinished orders %s would need %.1f MiB (limit %d MiB)", of, float64(size)/(1<<20), limit>>20)}
+func errOrdersTooLarge(of string, size, limit int64) error {
+	return &QueueFullError{fmt.Sprintf("with this order, the unfinished orders %s would need %.1f MiB (limit %d MiB)", of, float64(size)/(1<<20), limit>>20)}
 }
 
 // Usage is the size of all orders that have not ended, in bytes.
 type Usage struct {
-	Plane     int64
-	Submitter int64 // the share that belongs to the new order's submitter
+	PlaneBytes     int64
+	SubmitterBytes int64 // the share that belongs to the new order's submitter
 }
 
-// Admit checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
+// AdmitToQueue checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
 // order is superseded if it has the same Replaces key and the submitter is allowed to cancel it. The queue must
 // not contain expired orders.
-func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entry, err error) {
-	e := o.Entry()
+func AdmitToQueue(queue []QueueEntry, o *Order, by machine.Requester, usage Usage) (replaced []QueueEntry, err error) {
+	e := o.QueueEntry()
 	var all, own int
 	var allBytes, ownBytes int64
 	for _, q := range queue {
 		mine := q.Submitter == o.Submitter
 		sameKey := e.Replaces != (Digest{}) && q.Replaces == e.Replaces
-		mayCancel := mine || by.ManagesAll() || by.Owns(o.Owner)
+		mayCancel := mine || by.ManagesAll() || by.HasOwnerRights(o.Owner)
 		if !q.Claimed && sameKey && mayCancel {
 			replaced = append(replaced, q)
-			usage.Plane -= q.Size
+			usage.PlaneBytes -= q.Size
 			if mine {
-				usage.Submitter -= q.Size
+				usage.SubmitterBytes -= q.Size
 			}
 			continue
 		}
@@ -185,21 +185,21 @@ func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entr
 
 	pair := "of " + o.Submitter + " for this machine"
 	switch {
-	case own >= maxForPair:
-		return nil, tooMany(pair, own, maxForPair)
-	case all >= maxForMachine:
-		return nil, tooMany("for this machine", all, maxForMachine)
+	case own >= maxPairOrders:
+		return nil, errTooManyOrders(pair, own, maxPairOrders)
+	case all >= maxMachineOrders:
+		return nil, errTooManyOrders("for this machine", all, maxMachineOrders)
 	}
 
 	for _, l := range []struct {
 		of         string
 		has, limit int64
 	}{
-		{pair, ownBytes, maxPairBytes}, {"for this machine", allBytes, maxMachine},
-		{"of " + o.Submitter, usage.Submitter, maxSubmitter}, {"at this plane", usage.Plane, maxPlane},
+		{pair, ownBytes, maxPairBytes}, {"for this machine", allBytes, maxMachineBytes},
+		{"of " + o.Submitter, usage.SubmitterBytes, maxSubmitterBytes}, {"at this plane", usage.PlaneBytes, maxPlaneBytes},
 	} {
 		if size := l.has + e.Size; size > l.limit {
-			return nil, tooLarge(l.of, size, l.limit)
+			return nil, errOrdersTooLarge(l.of, size, l.limit)
 		}
 	}
 

@@ -8,10 +8,10 @@ import (
 )
 
 func TestJobManagesOnlyItsReleaseOnItsMachines(t *testing.T) { // R51
-	job := machine.By{Person: "ci", Limited: true, Publishes: machine.Publishing{Releases: []string{"till"}, Machines: []string{"pilot"}}}
+	job := machine.Requester{Person: "ci", IsLimited: true, Publishes: machine.PublishScope{Releases: []string{"till"}, Machines: []string{"pilot"}}}
 	for _, c := range []struct {
 		machine, release, version string
-		want                      Rank
+		want                      SubmitterRank
 	}{
 		{"pilot", "till", "v1", RankManager},
 		{"other", "till", "v1", RankOther},

@@ -12,41 +12,41 @@ import (
 )
 
 const (
-	// MaxReleases is how many releases a plane remembers. Release.YieldsBefore decides which it forgets first.
+	// MaxReleases is how many releases a plane remembers. Release.EvictsBefore decides which it forgets first.
 	MaxReleases = 256
-	// keptGood is how many good versions the plane remembers for each ring. It needs several, because the latest can
+	// goodVersionsPerRing is how many good versions the plane remembers for each ring. It needs several, because the latest can
 	// still fail.
-	keptGood = 4
-	// maxGood limits the good versions of all rings of a release.
-	maxGood = 64
+	goodVersionsPerRing = 4
+	// maxGoodVersions limits the good versions of all rings of a release.
+	maxGoodVersions = 64
 )
 
-// Rank says whose orders the submitter of a release order may cancel. A later version displaces the waiting orders of
+// SubmitterRank says whose orders the submitter of a release order may cancel. A later version displaces the waiting orders of
 // earlier ones, but the plane cannot verify the version that a submitter claims. So an order displaces only those that
 // its submitter could have cancelled anyway.
-type Rank int
+type SubmitterRank int
 
-// Values of Rank.
+// Values of SubmitterRank.
 const (
-	RankOther   Rank = iota // only the submitter's own
-	RankOwner               // all orders of this machine
-	RankManager             // all orders of the plane
+	RankOther   SubmitterRank = iota // only the submitter's own
+	RankOwner                        // all orders of this machine
+	RankManager                      // all orders of the plane
 )
 
 // RankOf returns the rank of a user's order for a version.
-func RankOf(by machine.By, o *Order) Rank {
+func RankOf(by machine.Requester, o *Order) SubmitterRank {
 	switch {
-	case managesMark(by, o.Extra.Release) && by.Publishes.Reaches(o.Machine):
+	case managesRelease(by, o.Extra.Release) && by.Publishes.CoversMachine(o.Machine):
 		return RankManager
-	case by.Owns(o.Owner):
+	case by.HasOwnerRights(o.Owner):
 		return RankOwner
 	}
 	return RankOther
 }
 
-// managesMark reports whether a user's version may displace everyone else's orders for that release. A limited user
+// managesRelease reports whether a user's version may displace everyone else's orders for that release. A limited user
 // qualifies only for the releases that they may publish, and never for a removal.
-func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
+func managesRelease(by machine.Requester, mark *wire.ReleaseMark) bool {
 	return by.ManagesAll() || (!mark.IsRemoval() && slices.Contains(by.Publishes.Releases, mark.Name))
 }
 
@@ -67,9 +67,9 @@ type Release struct {
 	Proven *wire.ReleaseMark `json:"proven,omitempty"`
 }
 
-// YieldsBefore reports whether the plane should forget r before "other" when it reaches MaxReleases. Unmanaged releases
+// EvictsBefore reports whether the plane should forget r before "other" when it reaches MaxReleases. Unmanaged releases
 // go first, then removed ones, then those that were updated longest ago.
-func (r *Release) YieldsBefore(other *Release) bool {
+func (r *Release) EvictsBefore(other *Release) bool {
 	own, others := r.Latest.Release, other.Latest.Release
 	switch {
 	case r.Managed != other.Managed:
@@ -97,8 +97,8 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 	}
 }
 
-// Judge updates r.Good after a batch's version became good, or stopped being good.
-func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
+// UpdateGood updates r.Good after a batch's version became good, or stopped being good.
+func (r *Release) UpdateGood(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
 	lacksRight := r.Managed && !b.Managed
 	provesNothing := about.Repeats() || (!good && about.CatchesUp)
@@ -122,9 +122,9 @@ func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 			return false
 		}
 		inRing++
-		return inRing > keptGood
+		return inRing > goodVersionsPerRing
 	})
-	r.Good = r.Good[:min(len(r.Good), maxGood)]
+	r.Good = r.Good[:min(len(r.Good), maxGoodVersions)]
 }
 
 // Promotions returns wire.ReleaseReport.Promotions.
@@ -168,8 +168,8 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	return marks
 }
 
-// ViewLacked returns the machine's orders for versions that it does not have yet, for wire.ReleaseMachine.Orders.
-func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
+// ViewMissingVersionOrders returns the machine's orders for versions that it does not have yet, for wire.ReleaseMachine.Orders.
+func ViewMissingVersionOrders(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Extra.Release; mark.Number > m.Release(mark.Name).Number {
 			lacked = append(lacked, o.viewWithBasis(m, now, opened))
@@ -178,8 +178,8 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 	return lacked
 }
 
-// ViewRepeats returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatOrders.
-func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
+// ViewReinstallOrders returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.RepeatOrders.
+func ViewReinstallOrders(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Extra.Release; o.Extra.Repeats && mark.Number == m.Release(mark.Name).Number {
 			repeats = append(repeats, o.viewWithBasis(m, now, opened))
@@ -195,21 +195,23 @@ func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.Order
 }
 
 // HasBasis reports whether the order is waiting and must be compared with its machine's name and labels.
-func (e *Entry) HasBasis() bool { return !e.Claimed && e.Extra.Release != nil && e.Extra.Basis != nil }
+func (e *QueueEntry) HasBasis() bool {
+	return !e.Claimed && e.Extra.Release != nil && e.Extra.Basis != nil
+}
 
 // ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
-func (e *Entry) ConflictsWith(m *machine.Row) bool {
+func (e *QueueEntry) ConflictsWith(m *machine.Row) bool {
 	t := &e.Extra
 	pending := releasestate.PendingOrder{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, IsReapply: t.Repeats, Selector: t.Selector}
 	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
-// HeedsHealth reports whether the order must wait if its version's health check fails on every machine that has it.
-func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Extra.Basis.Inherited }
+// RespectsHealthHold reports whether the order must wait if its version's health check fails on every machine that has it.
+func (e *QueueEntry) RespectsHealthHold() bool { return e.isRoutine() && !e.Extra.Basis.Inherited }
 
 // isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
 // not count, because it may be a rollback.
-func (e *Entry) isRoutine() bool {
+func (e *QueueEntry) isRoutine() bool {
 	t := &e.Extra
 	spreadsVersion := t.Release != nil && !t.Release.IsRemoval() && !t.Repeats
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
@@ -231,7 +233,7 @@ func (b *Batch) VersionEstimate() VersionEstimate {
 	switch {
 	case b.Release == nil, b.Closed != "":
 		return VersionUnproven
-	case b.CatchesUp, b.Worked && !b.inCanaries():
+	case b.CatchesUp, b.Worked && !b.awaitsCanaries():
 		return VersionGood
 	case len(b.ClaimedOrders)+len(b.Holds) > 0:
 		return VersionOnTrial
@@ -239,36 +241,38 @@ func (b *Batch) VersionEstimate() VersionEstimate {
 	return VersionUnproven
 }
 
-// Revokes reports whether the batch published a version that succeeded somewhere, and so may have counted as good, but
+// RevokesVersion reports whether the batch published a version that succeeded somewhere, and so may have counted as good, but
 // has since failed or been cancelled.
-func (b *Batch) Revokes() bool { return b.Release != nil && !b.CatchesUp && b.Worked && b.Closed != "" }
+func (b *Batch) RevokesVersion() bool {
+	return b.Release != nil && !b.CatchesUp && b.Worked && b.Closed != ""
+}
 
-// FallsWith reports whether b must be closed along with "closed", a batch for which Revokes is true. It must if it is
+// MustCloseWith reports whether b must be closed along with "closed", a batch for which RevokesVersion is true. It must if it is
 // still delivering the same version, as a catch-up or a promotion, and the submitter of "closed" may cancel it.
-func (b *Batch) FallsWith(closed *Batch) bool {
+func (b *Batch) MustCloseWith(closed *Batch) bool {
 	mayCancel := closed.Managed || (!b.Managed && b.Submitter == closed.Submitter)
 	follows := (b.CatchesUp && b.Promotion == closed.Promotion) || (b.Promotion != 0 && closed.Promotion == 0)
 	return follows && *b.Release == *closed.Release && b.Open > 0 && mayCancel
 }
 
-// superseded reports whether the order is held because the machine also has an order for a later version.
-func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
+// isSuperseded reports whether the order is held because the machine also has an order for a later version.
+func (e *QueueEntry) isSuperseded() bool { return e.HoldReason == wire.OrderWaitsRelease }
 
-// Arrange applies the rules for releases to a machine's queue. The store must already have set the entries' fields from
+// ApplyReleaseRules applies the rules for releases to a machine's queue. The store must already have set the entries' fields from
 // their batches.
 //
-// A waiting order is held behind an order for a later version of the same release, if that order's Rank allows it. Of
+// A waiting order is held behind an order for a later version of the same release, if that order's SubmitterRank allows it. Of
 // the held orders, the latest good one stays queued in case the later version fails, and so does a later one whose
 // canaries are running. The others are marked Replaced, and a removal replaces them all. An order that reinstalls the
 // machine's current version is a repair, so it does not wait for the window or start time of later versions.
 //
 // Orders for different releases are then sorted by Extra.ReleaseSince. None passes an ordinary order, because a user
 // may rely on that sequence. An order with RankOther changes places only with its submitter's other orders.
-func Arrange(queue []Entry, now time.Time) {
-	byName := map[string][]*Entry{}
+func ApplyReleaseRules(queue []QueueEntry, now time.Time) {
+	byName := map[string][]*QueueEntry{}
 	for i := range queue {
 		e := &queue[i]
-		if r := e.Extra.Release; r != nil && !e.Expired(now) && (e.Claimed || !e.Closed) {
+		if r := e.Extra.Release; r != nil && !e.Expired(now) && (e.Claimed || !e.BatchClosed) {
 			byName[r.Name] = append(byName[r.Name], e)
 		}
 	}
@@ -280,42 +284,42 @@ func Arrange(queue []Entry, now time.Time) {
 	if len(byName) > 1 {
 		sortByReleaseAge(queue)
 	}
-	keepFirstSequence(queue, now)
+	orderFirstInstalls(queue, now)
 }
 
-// keepFirstSequence makes a new machine install its releases oldest first, even if one is delayed. If the first
+// orderFirstInstalls makes a new machine install its releases oldest first, even if one is delayed. If the first
 // installation of an older release is waiting, for example for its window, those of newer releases wait too
-// (AwaitsEarlier). Meanwhile they do not block other orders.
-func keepFirstSequence(queue []Entry, now time.Time) {
-	var delayed []*Entry
+// (AwaitsEarlierRelease). Meanwhile they do not block other orders.
+func orderFirstInstalls(queue []QueueEntry, now time.Time) {
+	var delayed []*QueueEntry
 	for i := range queue {
 		e := &queue[i]
-		isDelayed := e.Unhealthy || e.Outdated || e.beforeItsTime(now)
-		canStillRun := !e.Expired(now) && !e.Closed && !e.superseded()
-		if e.installsFirst() && isDelayed && canStillRun {
+		isDelayed := e.Unhealthy || e.BasisConflicts || e.isBeforeStartTime(now)
+		canStillRun := !e.Expired(now) && !e.BatchClosed && !e.isSuperseded()
+		if e.isFirstInstall() && isDelayed && canStillRun {
 			delayed = append(delayed, e)
 		}
 	}
 
 	for i := range queue {
 		e := &queue[i]
-		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
+		e.AwaitsEarlierRelease = e.isFirstInstall() && slices.ContainsFunc(delayed, func(other *QueueEntry) bool {
 			isEarlier := other.Extra.Release.Name != e.Extra.Release.Name && other.Extra.ReleaseSince < e.Extra.ReleaseSince
-			mustWait := e.isRoutine() || other.Outdated || other.beforeItsTime(now)
+			mustWait := e.isRoutine() || other.BasisConflicts || other.isBeforeStartTime(now)
 			return isEarlier && canSwap(other, e) && mustWait
 		})
 	}
 }
 
-// installsFirst reports whether the order is waiting, and is for a release that its machine did not have at submission.
-func (e *Entry) installsFirst() bool {
+// isFirstInstall reports whether the order is waiting, and is for a release that its machine did not have at submission.
+func (e *QueueEntry) isFirstInstall() bool {
 	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.IsRemoval() && !e.Extra.HadRelease
 }
 
 // supersede takes a machine's orders for one release, and holds or replaces those for which there is a later version.
-// See Arrange.
-func supersede(orders []*Entry, now time.Time) {
-	slices.SortFunc(orders, func(a, b *Entry) int {
+// See ApplyReleaseRules.
+func supersede(orders []*QueueEntry, now time.Time) {
+	slices.SortFunc(orders, func(a, b *QueueEntry) int {
 		return cmp.Or(cmp.Compare(b.Extra.Release.Number, a.Extra.Release.Number), cmp.Compare(b.Number, a.Number))
 	})
 	var ranked laterOrders // those that count against everybody's orders
@@ -323,36 +327,36 @@ func supersede(orders []*Entry, now time.Time) {
 	own := map[string]laterOrders{}
 	for _, e := range orders {
 		mark, mine := e.Extra.Release, own[e.Submitter]
-		repairsFirst := e.Extra.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
-		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
-			e.Gate = wire.OrderWaitsRelease
-			e.Replaced = ranked.suffice || mine.suffice || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
+		repairsFirst := e.Extra.Repeats && !e.isNotYetEligible(now) && mark.Number >= max(ranked.highestDueVersion, mine.highestDueVersion)
+		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highestVersion, mine.highestVersion) {
+			e.HoldReason = wire.OrderWaitsRelease
+			e.Replaced = ranked.hasFallbackOrRemoval || mine.hasFallbackOrRemoval || (e.VersionEstimate == VersionUnproven && !mark.IsRemoval())
 		}
 		if e.Extra.Rank == RankOther {
-			own[e.Submitter] = mine.with(e, now)
+			own[e.Submitter] = mine.add(e, now)
 		} else {
-			ranked = ranked.with(e, now)
+			ranked = ranked.add(e, now)
 		}
 	}
 }
 
 // laterOrders summarizes the orders that supersede has already visited, which are those for later versions.
 type laterOrders struct {
-	highest int64 // their highest number
-	due     int64 // the highest number of those whose time has come, and that wait for no other
-	suffice bool  // one of them is the fallback, or a removal
+	highestVersion       int64 // their highest number
+	highestDueVersion    int64 // the highest number of those whose time has come, and that wait for no other
+	hasFallbackOrRemoval bool  // one of them is the fallback, or a removal
 }
 
-func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
+func (l laterOrders) add(e *QueueEntry, now time.Time) laterOrders {
 	mark := e.Extra.Release
-	if !e.early(now) && !e.superseded() {
-		l.due = max(l.due, mark.Number)
+	if !e.isNotYetEligible(now) && !e.isSuperseded() {
+		l.highestDueVersion = max(l.highestDueVersion, mark.Number)
 	}
-	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.IsRemoval() || (e.superseded() && e.VersionEstimate == VersionGood)}
+	return laterOrders{max(l.highestVersion, mark.Number), l.highestDueVersion, l.hasFallbackOrRemoval || mark.IsRemoval() || (e.isSuperseded() && e.VersionEstimate == VersionGood)}
 }
 
 // sortByReleaseAge sorts each group of consecutive waiting release orders, so that older releases come first.
-func sortByReleaseAge(queue []Entry) {
+func sortByReleaseAge(queue []QueueEntry) {
 	for len(queue) > 0 {
 		end := 1
 		for end < len(queue) && canSwap(&queue[0], &queue[end]) {
@@ -366,14 +370,14 @@ func sortByReleaseAge(queue []Entry) {
 			turns = append(turns, run[i].Number)
 		}
 
-		slices.SortStableFunc(run, func(a, b Entry) int { return cmp.Compare(a.Extra.ReleaseSince, b.Extra.ReleaseSince) })
+		slices.SortStableFunc(run, func(a, b QueueEntry) int { return cmp.Compare(a.Extra.ReleaseSince, b.Extra.ReleaseSince) })
 		for i := range run {
-			run[i].Turn = turns[i]
+			run[i].QueuePosition = turns[i]
 		}
 	}
 }
 
-func canSwap(a, b *Entry) bool {
+func canSwap(a, b *QueueEntry) bool {
 	switch {
 	case a.Claimed, b.Claimed, a.Extra.Release == nil, b.Extra.Release == nil:
 		return false
@@ -396,7 +400,7 @@ func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
 
 // Outdates reports whether o's success makes a waiting order unnecessary, because that order is for an earlier version
 // of the same release.
-func (o *Order) Outdates(e Entry) bool {
+func (o *Order) Outdates(e QueueEntry) bool {
 	own, other := o.Extra.Release, e.Extra.Release
 	return !e.Claimed && other != nil && other.Name == own.Name && other.Number < own.Number
 }

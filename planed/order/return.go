@@ -13,23 +13,23 @@ import (
 const (
 	// ReturnTimeout is how long after the end of an order the plane waits for the machine before it counts as silent.
 	ReturnTimeout = 10 * time.Minute
-	// calledOffAfter is how long after announcing a shutdown a machine can keep checking in from the same boot, before
+	// shutdownCancelledAfter is how long after announcing a shutdown a machine can keep checking in from the same boot, before
 	// the plane assumes that the shutdown was cancelled. An agent announces only shutdowns that are at most 15 minutes
 	// away.
-	calledOffAfter = 20 * time.Minute
-	// slowShutdown is how long a shutdown may take to stop the agent. If the agent stops later than that, the canary's
+	shutdownCancelledAfter = 20 * time.Minute
+	// maxShutdownDuration is how long a shutdown may take to stop the agent. If the agent stops later than that, the canary's
 	// order is not considered the cause.
-	slowShutdown = time.Minute
+	maxShutdownDuration = time.Minute
 )
 
-// CanaryWatch returns how long a canary must stay up after its order ends, before its success counts: 15 seconds, or
+// CanaryUptime returns how long a canary must stay up after its order ends, before its success counts: 15 seconds, or
 // less in tests. minInterval is machine.Policy.MinInterval.
-func CanaryWatch(minInterval time.Duration) time.Duration { return minInterval * 3 / 2 }
+func CanaryUptime(minInterval time.Duration) time.Duration { return minInterval * 3 / 2 }
 
-// Return says what a machine must do after its order ends, before it frees its slot in the batch: come back from a
+// ReturnCondition says what a machine must do after its order ends, before it frees its slot in the batch: come back from a
 // reboot, or stay up for a while. This stops the rollout of a change that reports success and then kills the machine.
 // The zero value requires nothing.
-type Return struct {
+type ReturnCondition struct {
 	Shutdown bool   `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
 	Boot     string `json:"boot,omitempty"`     // the boot that this shutdown ends
 	// Optional means that the batch's pacing does not depend on the machine, so the plane does not wait for it if it
@@ -38,55 +38,55 @@ type Return struct {
 	UpAt     time.Time `json:"up_at,omitzero"` // for a canary: the machine must check in at this time or later
 }
 
-// bootOf returns an ID for the machine's current boot. If the machine reports none, each start of its agent counts as a
+// bootID returns an ID for the machine's current boot. If the machine reports none, each start of its agent counts as a
 // boot.
-func bootOf(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.Instance) }
+func bootID(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.Instance) }
 
-// Expect sets o.Extra.Return when the machine reports a result. b is nil if the order has no batch. Call it before
-// Batch.Note.
-func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
-	o.Extra.Return = Return{}
+// SetReturnCondition sets o.Extra.Return when the machine reports a result. b is nil if the order has no batch. Call it before
+// Batch.RecordOrderChange.
+func (o *Order) SetReturnCondition(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
+	o.Extra.Return = ReturnCondition{}
 	if report.ShutdownPending {
-		o.Extra.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
+		o.Extra.Return = ReturnCondition{Shutdown: true, Boot: bootID(r), Optional: b == nil || !b.isPacingActive()}
 	}
 	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
 	// forever for such a canary.
 	watched := slices.Contains(r.Reported.Answers, wire.FeatureBatches)
-	isCanary := b != nil && b.inCanaries()
+	isCanary := b != nil && b.awaitsCanaries()
 	if watched && isCanary && o.Succeeded() && minInterval > 0 {
-		o.Extra.Return.UpAt = o.EndedAt.Add(CanaryWatch(minInterval))
+		o.Extra.Return.UpAt = o.EndedAt.Add(CanaryUptime(minInterval))
 	}
 }
 
 // Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
 // wire.AwaitsCheckIn, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
-func (w Return) Awaits(r *machine.Row, ended time.Time) string {
+func (w ReturnCondition) Awaits(r *machine.Row, ended time.Time) string {
 	stopped := r.Reported.Said == wire.ReportedStopping
 	switch {
 	case stopped && r.Reported.Reason == wire.ReasonUninstall:
 	case stopped && r.Reported.Reason != wire.ReasonReboot && w.Optional:
-	case w.Shutdown && bootOf(r) == w.Boot && r.LastCheckIn.Sub(ended) < calledOffAfter:
+	case w.Shutdown && bootID(r) == w.Boot && r.LastCheckIn.Sub(ended) < shutdownCancelledAfter:
 		return wire.AwaitsBoot
-	case r.LastCheckIn.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(slowShutdown)):
+	case r.LastCheckIn.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(maxShutdownDuration)):
 		return wire.AwaitsCheckIn
 	}
 	return ""
 }
 
-// Hold keeps an order's slot in the batch after the order has ended, until its machine has returned. See Return.
-type Hold struct {
-	Number  uint64    `json:"n"`
-	Machine string    `json:"machine"`
-	EndedAt time.Time `json:"ended_at"`
-	Return  Return    `json:"return"`
+// SlotHold keeps an order's slot in the batch after the order has ended, until its machine has returned. See Return.
+type SlotHold struct {
+	Number  uint64          `json:"n"`
+	Machine string          `json:"machine"`
+	EndedAt time.Time       `json:"ended_at"`
+	Return  ReturnCondition `json:"return"`
 	// Succeeded and Failed say which count of the batch includes the result. Neither does if it is from an earlier round.
 	Succeeded bool  `json:"succeeded,omitempty"`
 	Failed    bool  `json:"failed,omitempty"`
 	SilentAt  int64 `json:"silent_at,omitempty"` // as in Slot
 }
 
-// proven returns how many orders have succeeded on machines that have returned.
-func (b *Batch) proven() int {
+// provenSuccesses returns how many orders have succeeded on machines that have returned.
+func (b *Batch) provenSuccesses() int {
 	n := b.Succeeded
 	for _, h := range b.Holds {
 		if h.Succeeded {
@@ -96,17 +96,17 @@ func (b *Batch) proven() int {
 	return n
 }
 
-// inCanaries reports whether the batch still waits for canaries.
-func (b *Batch) inCanaries() bool { return b.proven() < b.Pacing.Canary }
+// awaitsCanaries reports whether the batch still waits for canaries.
+func (b *Batch) awaitsCanaries() bool { return b.provenSuccesses() < b.Pacing.Canary }
 
-// Observe frees the slots of the machines that have returned, and finds those that are silent. A machine that was
-// deleted before it returned has failed. "rows" has the machines of b.Holds, and "opened" is as in Order.Silent.
-func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
-	gone := func(h Hold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }
+// UpdateHolds frees the slots of the machines that have returned, and finds those that are silent. A machine that was
+// deleted before it returned has failed. "rows" has the machines of b.Holds, and "opened" is as in Order.IsSilent.
+func (b *Batch) UpdateHolds(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
+	gone := func(h SlotHold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }
 	before := len(b.Holds)
 	var lost int
 
-	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool {
+	b.Holds = slices.DeleteFunc(b.Holds, func(h SlotHold) bool {
 		if gone(h) && h.Succeeded {
 			lost++
 		}
@@ -120,7 +120,7 @@ func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (ch
 	}
 
 	for i := range b.Holds {
-		if h := &b.Holds[i]; h.SilentAt == 0 && overdueReturn(h.EndedAt, now, opened) {
+		if h := &b.Holds[i]; h.SilentAt == 0 && isReturnOverdue(h.EndedAt, now, opened) {
 			h.SilentAt = now.UnixMilli()
 			changed = true
 		}
@@ -129,6 +129,6 @@ func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (ch
 	return changed, events
 }
 
-func overdueReturn(ended, now, opened time.Time) bool {
+func isReturnOverdue(ended, now, opened time.Time) bool {
 	return now.Sub(Later(ended, opened)) > ReturnTimeout
 }

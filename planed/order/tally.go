@@ -18,7 +18,7 @@ func NewTally() Tally {
 	return Tally{Counts: wire.BatchCounts{States: map[string]int{}, Exits: map[int]int{}}}
 }
 
-// Add counts an order. "opened" is as in Order.Silent.
+// Add counts an order. "opened" is as in Order.IsSilent.
 func (t *Tally) Add(o *Order, now, opened time.Time) {
 	state := o.StateAt(now)
 	t.Counts.All++
@@ -31,13 +31,13 @@ func (t *Tally) Add(o *Order, now, opened time.Time) {
 		t.Counts.Failed++
 	}
 
-	if o.Silent(now, opened) {
+	if o.IsSilent(now, opened) {
 		t.Counts.Silent++
 	}
 	if state == wire.OrderDone && o.Exit != nil {
 		t.Counts.Exits[*o.Exit]++
 	}
-	t.LastEnd = Later(t.LastEnd, o.EndAt(now))
+	t.LastEnd = Later(t.LastEnd, o.EffectiveEnd(now))
 }
 
 // Running returns how many of the orders are with their machines.
@@ -45,28 +45,28 @@ func (t *Tally) Running() int {
 	return t.Counts.States[wire.OrderClaimed] + t.Counts.States[wire.OrderRunning]
 }
 
-func (t *Tally) ended() bool { return t.Counts.States[wire.OrderWaiting]+t.Running() == 0 }
+func (t *Tally) allEnded() bool { return t.Counts.States[wire.OrderWaiting]+t.Running() == 0 }
 
 func (b *Batch) state(t Tally) string {
 	switch {
 	case b.Closed != "":
 		return b.Closed
-	case t.ended():
+	case t.allEnded():
 		return wire.BatchDone
-	case b.Gate() == wire.OrderWaitsSilent:
+	case b.HoldReason() == wire.OrderWaitsSilent:
 		return wire.BatchPaused
 	}
 	return wire.BatchActive
 }
 
 // View returns what the API shows about the batch. The tally must count the current orders that the user may see.
-func (b *Batch) View(t Tally, by machine.By) wire.Batch {
+func (b *Batch) View(t Tally, by machine.Requester) wire.Batch {
 	v := wire.Batch{ID: b.ID, Submitter: b.Submitter, Actor: b.Actor, State: b.state(t), Pacing: b.Pacing, Size: t.Counts.All, Round: b.Round,
 		SubmittedAt: wire.Time{Time: b.SubmittedAt}, Counts: t.Counts}
-	if b.SeesAll(by) {
+	if b.FullyVisibleTo(by) {
 		v.Size = max(v.Size, b.Size)
 	}
-	if t.ended() {
+	if t.allEnded() {
 		v.EndedAt = wire.TimeOf(t.LastEnd)
 	}
 	return v

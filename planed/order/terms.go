@@ -34,7 +34,7 @@ type Extra struct {
 	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
 	Release      *wire.ReleaseMark `json:"release,omitempty"`       // likewise
 	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
-	Rank         Rank              `json:"rank,omitempty"`          // set only for a release
+	Rank         SubmitterRank     `json:"rank,omitempty"`          // set only for a release
 	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
 	// Repeats means that the machine already had this version when the order was submitted, possibly under a former ID.
 	Repeats bool `json:"repeats,omitempty"`
@@ -51,7 +51,7 @@ type Extra struct {
 	// batch's owner.
 	Colleague string `json:"colleague,omitempty"`
 
-	// A removed user's name can be given to someone else, who must not inherit the order. So the name from Person means
+	// A removed user's name can be given to someone else, who must not inherit the order. So the name from EffectivePerson means
 	// whoever had it at NamedAt, and Order.Owner means whoever had that name at OwnedAt.
 	NamedAt time.Time `json:"named_at,omitzero"`
 	OwnedAt time.Time `json:"owned_at,omitzero"`
@@ -61,7 +61,7 @@ type Extra struct {
 	// AwaitsIdle means that only the machine's sessions kept this order from starting, at the last claim.
 	AwaitsIdle bool `json:"awaits_idle,omitempty"`
 
-	Holds string `json:"holds,omitempty"` // see Holds
+	Holds string `json:"holds,omitempty"` // see MachineHoldReason
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.StopStatus
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
 	// RenewedAt stores Order.RenewedAt if the next renewal is more than Lease away. A store may forget other renewals
@@ -70,13 +70,13 @@ type Extra struct {
 
 	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
 
-	Return     Return             `json:"return,omitzero"`     // set with the result
+	Return     ReturnCondition    `json:"return,omitzero"`     // set with the result
 	Proof      wire.ResultProof   `json:"proof,omitzero"`      // likewise
 	Warning    string             `json:"warning,omitempty"`   // likewise
 	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
 	Cause      string             `json:"cause,omitempty"`     // likewise
 
-	// NeedsDecision means that a user must retry or dismiss the order if it is Voided. An older planed does not set it, so
+	// NeedsDecision means that a user must retry or dismiss the order if it is IsVoided. An older planed does not set it, so
 	// an upgrade raises no alarm about an earlier restore.
 	NeedsDecision bool `json:"needs_decision,omitempty"`
 	// Resolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
@@ -84,9 +84,9 @@ type Extra struct {
 	Resolved bool `json:"resolved,omitempty"`
 }
 
-// Stored returns the order in the form that a store must write. If the order needs batches, it gets a special RetryAt
+// ForStorage returns the order in the form that a store must write. If the order needs batches, it gets a special RetryAt
 // that makes a planed without batches skip it, and the real value moves to its Extra.
-func (o *Order) Stored() Order {
+func (o *Order) ForStorage() Order {
 	stored := *o
 	stored.Extra.RetryAt = time.Time{}
 	if o.Extra.NeedsBatches && !o.Ended() {
@@ -96,7 +96,7 @@ func (o *Order) Stored() Order {
 	return stored
 }
 
-// AttachExtra completes an order that was read from a store. It reverses Stored.
+// AttachExtra completes an order that was read from a store. It reverses ForStorage.
 func (o *Order) AttachExtra(extra Extra) {
 	o.Extra = extra
 	if o.RetryAt.Equal(compat.HiddenRetryAt) {
@@ -105,16 +105,16 @@ func (o *Order) AttachExtra(extra Extra) {
 }
 
 // AttachExtra completes an entry that was read from a store.
-func (e *Entry) AttachExtra(extra Extra) {
+func (e *QueueEntry) AttachExtra(extra Extra) {
 	e.Extra = extra
-	if e.Hidden {
+	if e.HiddenFromOldPlane {
 		e.RetryAt = extra.RetryAt
 	}
 }
 
-// Unnoted reports whether the order's batch is out of date, because a planed without batches ended or reopened the
-// order without calling Batch.Note.
-func (o *Order) Unnoted() bool { return o.Extra.BatchNumber != 0 && o.Extra.Open == o.Ended() }
+// IsBatchStale reports whether the order's batch is out of date, because a planed without batches ended or reopened the
+// order without calling Batch.RecordOrderChange.
+func (o *Order) IsBatchStale() bool { return o.Extra.BatchNumber != 0 && o.Extra.Open == o.Ended() }
 
 // Later returns the later of two times, in UTC.
 func Later(a, b time.Time) time.Time {
@@ -125,29 +125,29 @@ func Later(a, b time.Time) time.Time {
 }
 
 // isPerson reports whether the caller is the user who had this name at that time.
-func isPerson(by machine.By, name string, at time.Time) bool {
-	return by.Person != "" && by.Person == name && !at.Before(by.Joined)
+func isPerson(by machine.Requester, name string, at time.Time) bool {
+	return by.Person != "" && by.Person == name && !at.Before(by.CreatedAt)
 }
 
 // SubmittedBy reports whether this user submitted the order, and not an earlier user with the same name.
-func (o *Order) SubmittedBy(by machine.By) bool {
-	return isPerson(by, o.Extra.Person(o.Submitter), Later(o.SubmittedAt, o.Extra.NamedAt))
+func (o *Order) SubmittedBy(by machine.Requester) bool {
+	return isPerson(by, o.Extra.EffectivePerson(o.Submitter), Later(o.SubmittedAt, o.Extra.NamedAt))
 }
 
-// Person returns the user whose permissions apply to the order: the colleague who added it, or else the given
+// EffectivePerson returns the user whose permissions apply to the order: the colleague who added it, or else the given
 // Order.Submitter.
-func (x Extra) Person(submitter string) string { return cmp.Or(x.Colleague, submitter) }
+func (x Extra) EffectivePerson(submitter string) string { return cmp.Or(x.Colleague, submitter) }
 
 // actorIn returns the Extra.Actor of an order in the submitter's batch.
-func actorIn(submitter string, by machine.By) string {
+func actorIn(submitter string, by machine.Requester) string {
 	if by.Actor == "person:"+submitter {
 		return ""
 	}
 	return by.Actor
 }
 
-// MoveTo files a new order under the submitter of the batch that it joins, and records who actually submitted it.
-func (o *Order) MoveTo(submitter string, by machine.By) {
+// AssignToSubmitter files a new order under the submitter of the batch that it joins, and records who actually submitted it.
+func (o *Order) AssignToSubmitter(submitter string, by machine.Requester) {
 	o.Submitter = submitter
 	o.Extra.Actor = actorIn(submitter, by)
 	if submitter != by.Person {
@@ -155,20 +155,20 @@ func (o *Order) MoveTo(submitter string, by machine.By) {
 	}
 }
 
-// Sees reports whether a user is allowed to see the order, and to cancel it.
-func (o *Order) Sees(by machine.By) bool {
+// VisibleTo reports whether a user is allowed to see the order, and to cancel it.
+func (o *Order) VisibleTo(by machine.Requester) bool {
 	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.NamedAt)) ||
-		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
+		(!by.IsLimited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
 }
 
 // TrustedSubmitters says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
 // the ID, and the one submitting a new order.
-type TrustedSubmitters struct{ Holder, Newcomer bool }
+type TrustedSubmitters struct{ HolderTrusted, NewcomerTrusted bool }
 
-// Yields reports whether the order must give up its ID to another user's new order. Any user can submit an order for
+// MustYieldID reports whether the order must give up its ID to another user's new order. Any user can submit an order for
 // any machine, even one that will refuse it. Without this rule, they could take the IDs that the machine's real signers
 // need.
-func (o *Order) Yields(by machine.By, trusted TrustedSubmitters, now time.Time) bool {
+func (o *Order) MustYieldID(by machine.Requester, trusted TrustedSubmitters, now time.Time) bool {
 	if o.SubmittedBy(by) || !o.StartedAt.IsZero() {
 		return false
 	}
@@ -177,22 +177,22 @@ func (o *Order) Yields(by machine.By, trusted TrustedSubmitters, now time.Time) 
 	case wire.OrderRefused:
 		return true
 	case wire.OrderCancelled, wire.OrderExpired:
-		return o.Claims == 0 || !trusted.Holder // the machine may have started a signer's order that it has claimed
+		return o.Claims == 0 || !trusted.HolderTrusted // the machine may have started a signer's order that it has claimed
 	case wire.OrderWaiting:
-		return !trusted.Holder && (trusted.Newcomer || o.Sees(by))
+		return !trusted.HolderTrusted && (trusted.NewcomerTrusted || o.VisibleTo(by))
 	}
 
 	return false
 }
 
-// displaced separates an ID from the suffix that GiveUpID adds. No valid ID contains it.
-const displaced = "~"
+// displacedIDSeparator separates an ID from the suffix that GiveUpID adds. No valid ID contains it.
+const displacedIDSeparator = "~"
 
 // GiveUpID changes the ID under which an ended order is stored, so that another order can have it.
-func (o *Order) GiveUpID() { o.ID += displaced + strconv.FormatUint(o.Number, 10) }
+func (o *Order) GiveUpID() { o.ID += displacedIDSeparator + strconv.FormatUint(o.Number, 10) }
 
-// GivenID returns the ID with which the order was submitted.
-func (o *Order) GivenID() string {
-	id, _, _ := strings.Cut(o.ID, displaced)
+// OriginalID returns the ID with which the order was submitted.
+func (o *Order) OriginalID() string {
+	id, _, _ := strings.Cut(o.ID, displacedIDSeparator)
 	return id
 }

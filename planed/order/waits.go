@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Holds returns the reason that the machine last gave for starting no orders (Claim.Holds). It is stored in the Extra
+// MachineHoldReason returns the reason that the machine last gave for starting no orders (Claim.HoldReason). It is stored in the Extra
 // of the oldest waiting order, so that it disappears with the orders that it explains.
-func Holds(queue []Entry) string {
+func MachineHoldReason(queue []QueueEntry) string {
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed && e.Extra.Holds != "" {
 			return e.Extra.Holds
@@ -19,20 +19,20 @@ func Holds(queue []Entry) string {
 	return ""
 }
 
-// Remember copies what a claim says about the machine into the Extra of its waiting orders: why it starts no orders,
+// RecordClaim copies what a claim says about the machine into the Extra of its waiting orders: why it starts no orders,
 // whether its sessions block one, and its local time. It returns the entries that changed, which the store must write.
-func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
+func RecordClaim(queue []QueueEntry, c Claim, now time.Time) (changed []QueueEntry) {
 	before := make([]Window, len(queue))
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed {
 			before[i] = e.Extra.Window
-			e.Extra.Window = e.Extra.Window.after(c)
+			e.Extra.Window = e.Extra.Window.withClaimTime(c)
 		}
 	}
 
-	keepFirstSequence(queue, now) // a window may have moved
-	holds := c.Holds
-	held := heldBySessions(queue, c, now)
+	orderFirstInstalls(queue, now) // a window may have moved
+	holds := c.HoldReason
+	held := indexHeldBySessions(queue, c, now)
 	for i := range queue {
 		e := &queue[i]
 		if e.Claimed {
@@ -55,31 +55,31 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 
 // heldByMachine reports whether only a blocker or a running order keeps an order from starting. Waiting for the batch or
 // for an earlier release is part of the plan, and does not count.
-func heldByMachine(queue []Entry, own *Entry, c Claim, now time.Time) bool {
-	if own.Gate != "" || own.early(now) {
+func heldByMachine(queue []QueueEntry, own *QueueEntry, c Claim, now time.Time) bool {
+	if own.HoldReason != "" || own.isNotYetEligible(now) {
 		return false
 	}
-	i := slices.IndexFunc(queue, func(e Entry) bool { return e.Claimed && e.precedes(own, now) })
+	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.Claimed && e.precedes(own, now) })
 	if i >= 0 {
 		return queue[i].Extra.Release == nil
 	}
 	return c.Refuses(own)
 }
 
-// heldBySessions returns the index of the order that would start if the machine had no sessions, or -1.
-func heldBySessions(queue []Entry, c Claim, now time.Time) int {
+// indexHeldBySessions returns the index of the order that would start if the machine had no sessions, or -1.
+func indexHeldBySessions(queue []QueueEntry, c Claim, now time.Time) int {
 	if c.Idle {
 		return -1
 	}
 	c.Idle = true
-	if i := Next(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Extra.Repair {
+	if i := NextToDeliver(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Extra.Repair {
 		return i
 	}
 	return -1
 }
 
-// behind reports whether another order of the machine must end before this one can start.
-func behind(queue []Entry, own *Entry, now time.Time) bool {
+// waitsForOtherOrder reports whether another order of the machine must end before this one can start.
+func waitsForOtherOrder(queue []QueueEntry, own *QueueEntry, now time.Time) bool {
 	for i := range queue {
 		if queue[i].precedes(own, now) {
 			return true
@@ -88,11 +88,11 @@ func behind(queue []Entry, own *Entry, now time.Time) bool {
 	return false
 }
 
-// behindPaused reports whether the order is behind one whose batch is paused. That wait can last as long as some other
+// waitsForPausedBatch reports whether the order is behind one whose batch is paused. That wait can last as long as some other
 // machine stays silent.
-func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
+func waitsForPausedBatch(queue []QueueEntry, own *QueueEntry, now time.Time) bool {
 	for i := range queue {
-		if e := &queue[i]; !e.Claimed && e.Gate == wire.OrderWaitsSilent && e.precedes(own, now) {
+		if e := &queue[i]; !e.Claimed && e.HoldReason == wire.OrderWaitsSilent && e.precedes(own, now) {
 			return true
 		}
 	}
@@ -100,71 +100,71 @@ func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
 }
 
 // precedes reports whether e must end before another order of the same machine can start.
-func (e *Entry) precedes(own *Entry, now time.Time) bool {
+func (e *QueueEntry) precedes(own *QueueEntry, now time.Time) bool {
 	if own.Extra.Repair || e.Extra.Relay || e.Number == own.Number {
 		return false
 	}
-	if !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle && own.passesUpdate() {
-		return false // see occupancy.takeTurn
+	if !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle && own.mayOvertakeUpdate() {
+		return false // see occupancy.blockLaterOrders
 	}
 	isSequential := own.Extra.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
-	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
+	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.QueuePosition, e.Number) < cmp.Or(own.QueuePosition, own.Number))
 	excludes := e.Claimed && (e.excludesOrders() || own.excludesOrders())
 	return (isSequential && before) || excludes
 }
 
-// Explain sets o.Waits for a waiting order in this queue.
-func (o *Order) Explain(queue []Entry, now time.Time) {
-	o.Waits = nil
-	i := slices.IndexFunc(queue, func(e Entry) bool { return e.Number == o.Number })
+// SetWaitReasons sets o.WaitReasons for a waiting order in this queue.
+func (o *Order) SetWaitReasons(queue []QueueEntry, now time.Time) {
+	o.WaitReasons = nil
+	i := slices.IndexFunc(queue, func(e QueueEntry) bool { return e.Number == o.Number })
 	if i < 0 {
 		return
 	}
 
 	e := &queue[i]
-	if holds := Holds(queue); holdsBack(holds, e.Extra) {
-		o.Waits = append(o.Waits, holds)
+	if holds := MachineHoldReason(queue); reasonBlocksOrder(holds, e.Extra) {
+		o.WaitReasons = append(o.WaitReasons, holds)
 	}
 
 	if !e.Claimed && now.Before(e.Extra.NotBefore) {
-		o.Waits = append(o.Waits, wire.OrderNotBefore)
-	} else if e.beforeItsTime(now) && !e.Extra.Window.unknown() {
-		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
+		o.WaitReasons = append(o.WaitReasons, wire.OrderNotBefore)
+	} else if e.isBeforeStartTime(now) && !e.Extra.Window.isOpeningUnknown() {
+		o.WaitReasons = append(o.WaitReasons, wire.OrderOutsideWindow)
 	}
 
-	if e.beforeItsTime(now) && e.Extra.Window.missed(now) {
-		o.Waits = append(o.Waits, wire.OrderWindowMissed)
+	if e.isBeforeStartTime(now) && e.Extra.Window.wasMissed(now) {
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWindowMissed)
 	}
-	if e.RolledBack {
-		o.Waits = append(o.Waits, wire.OrderWaitsRollback)
+	if e.HeldForRollback {
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsRollback)
 	}
-	if e.Outdated {
-		o.Waits = append(o.Waits, wire.OrderOutdated)
+	if e.BasisConflicts {
+		o.WaitReasons = append(o.WaitReasons, wire.OrderOutdated)
 	}
 
 	if e.Unhealthy {
-		o.Waits = append(o.Waits, wire.OrderWaitsHealth)
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsHealth)
 	}
-	if e.AwaitsEarlier {
-		o.Waits = append(o.Waits, wire.OrderWaitsSequence)
+	if e.AwaitsEarlierRelease {
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsSequence)
 	}
-	if e.Gate != "" {
-		o.Waits = append(o.Waits, e.Gate)
+	if e.HoldReason != "" {
+		o.WaitReasons = append(o.WaitReasons, e.HoldReason)
 	}
 
 	switch {
-	case e.superseded():
-	case behindPaused(queue, e, now):
-		o.Waits = append(o.Waits, wire.OrderWaitsPaused)
-	case behind(queue, e, now):
-		o.Waits = append(o.Waits, wire.OrderWaitsTurn)
+	case e.isSuperseded():
+	case waitsForPausedBatch(queue, e, now):
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsPaused)
+	case waitsForOtherOrder(queue, e, now):
+		o.WaitReasons = append(o.WaitReasons, wire.OrderWaitsTurn)
 	case e.Extra.AwaitsIdle:
-		o.Waits = append(o.Waits, wire.CodeBusy)
+		o.WaitReasons = append(o.WaitReasons, wire.CodeBusy)
 	}
 }
 
-// waitsFor returns why the machine cannot start the order now.
-func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
+// machineWaitReasons returns why the machine cannot start the order now.
+func (o *Order) machineWaitReasons(m *wire.Machine, now time.Time) (codes []string) {
 	add := func(code string) {
 		if code != "" && !slices.Contains(codes, code) {
 			codes = append(codes, code)
@@ -173,7 +173,7 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 
 	if m != nil {
 		switch {
-		case rebooting(m.Lifecycle, now):
+		case isRebooting(m.Lifecycle, now):
 			add(wire.OrderWaitsBoot)
 		case m.Lifecycle.State == wire.LifecycleStopped:
 			add(wire.LifecycleStopped)
@@ -189,14 +189,14 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
 			// in a claim.
 			holds := wire.BlocksOrders(b.Code) && !wire.IsVendorCode(b.Code)
-			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Extra) {
+			if holds && b.Severity == wire.SeverityBlock && reasonBlocksOrder(b.Code, o.Extra) {
 				add(b.Code)
 			}
 		}
 	}
 
 	add(o.Blocker)
-	for _, code := range o.Waits {
+	for _, code := range o.WaitReasons {
 		add(code)
 	}
 
@@ -207,26 +207,26 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 	return codes
 }
 
-// rebooting reports whether a machine has stopped for a reboot, and can still be expected back.
-func rebooting(l wire.MachineLifecycle, now time.Time) bool {
+// isRebooting reports whether a machine has stopped for a reboot, and can still be expected back.
+func isRebooting(l wire.MachineLifecycle, now time.Time) bool {
 	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnTimeout
 }
 
-// Overdue reports whether the order has been waiting, or blocking its machine, for long enough to need attention. Stuck
+// IsOverdue reports whether the order has been waiting, or blocking its machine, for long enough to need attention. IsStuck
 // also considers the machine and the reason.
-func (o *Order) Overdue(now time.Time) bool {
+func (o *Order) IsOverdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
-		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Extra.Window.longClosed(now))
+		return o.Code == wire.OrderSurvivors || (o.isDownloading() && o.Extra.Window.isLongClosed(now))
 	}
 	since := Later(o.SubmittedAt, o.Extra.NotBefore)
-	isLate := o.Extra.Window.missed(now) || now.Sub(since) >= o.Extra.Window.stuckAfter(since)
+	isLate := o.Extra.Window.wasMissed(now) || now.Sub(since) >= o.Extra.Window.stuckAfter(since)
 	return o.StateAt(now) == wire.OrderWaiting && isLate
 }
 
-// Stuck reports whether the order needs a user's attention: see wire.Overview.StuckOrders. An order that its batch
+// IsStuck reports whether the order needs a user's attention: see wire.Overview.StuckOrders. An order that its batch
 // holds back is not stuck, whatever else it waits for.
-func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
-	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.Overdue(now) {
+func (o *Order) IsStuck(m *wire.Machine, now time.Time) bool {
+	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.IsOverdue(now) {
 		return false
 	}
 	if o.State == wire.OrderRunning {
@@ -235,5 +235,5 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	planned := []string{wire.OrderWaitsCheckIn, wire.OrderWaitsCanary, wire.OrderWaitsSlot,
 		wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
 		wire.OrderWaitsHealth, wire.OrderOutdated, wire.OrderWaitsRollback}
-	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
+	return !slices.ContainsFunc(o.machineWaitReasons(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

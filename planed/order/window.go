@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// missedWindows is the number of windows after which an order that still waits needs attention, whatever the reason.
-const missedWindows = 3
+// maxMissedWindows is the number of windows after which an order that still waits needs attention, whatever the reason.
+const maxMissedWindows = 3
 
 // Window is an order's daily window, with what the plane knows about its machine's local time.
 //
@@ -24,24 +24,24 @@ type Window struct {
 	MissedAt int64 `json:"missed_at,omitempty"`
 }
 
-// unknown reports whether there is a window, and the plane cannot tell when it opens.
-func (w Window) unknown() bool { return !w.Daily.IsZero() && !w.Known }
+// isOpeningUnknown reports whether there is a window, and the plane cannot tell when it opens.
+func (w Window) isOpeningUnknown() bool { return !w.Daily.IsZero() && !w.Known }
 
 // opensIn returns 0 if the window is open, or if there is none.
 func (w Window) opensIn(now time.Time) time.Duration {
-	if w.unknown() {
+	if w.isOpeningUnknown() {
 		return IdlePollInterval
 	}
-	return w.Daily.OpensIn(w.local(now))
+	return w.Daily.OpensIn(w.machineTime(now))
 }
 
-// local returns what the machine's clock shows at a time.
-func (w Window) local(at time.Time) time.Time {
+// machineTime returns what the machine's clock shows at a time.
+func (w Window) machineTime(at time.Time) time.Time {
 	return at.UTC().Add(time.Duration(w.ShiftS) * time.Second)
 }
 
-// after returns the window updated with the machine's local time from a claim.
-func (w Window) after(c Claim) Window {
+// withClaimTime returns the window updated with the machine's local time from a claim.
+func (w Window) withClaimTime(c Claim) Window {
 	if w.Daily.IsZero() {
 		return w
 	}
@@ -50,39 +50,39 @@ func (w Window) after(c Claim) Window {
 	return w
 }
 
-// missed reports whether the window has closed while the machine was busy or blocked.
-func (w Window) missed(now time.Time) bool { return w.MissedAt != 0 && now.Unix() >= w.MissedAt }
+// wasMissed reports whether the window has closed while the machine was busy or blocked.
+func (w Window) wasMissed(now time.Time) bool { return w.MissedAt != 0 && now.Unix() >= w.MissedAt }
 
 // withHold returns the window after recording whether the machine itself keeps the order from starting.
 func (w Window) withHold(held bool, now time.Time) Window {
-	if !w.Known || w.missed(now) {
+	if !w.Known || w.wasMissed(now) {
 		return w
 	}
 	w.MissedAt = 0
 	if held && w.opensIn(now) == 0 {
-		w.MissedAt = now.Add(w.Daily.ClosesIn(w.local(now))).Unix()
+		w.MissedAt = now.Add(w.Daily.ClosesIn(w.machineTime(now))).Unix()
 	}
 	return w
 }
 
 // stuckAfter returns how long an order may wait, starting at "since", before it needs attention. With a window, that is
-// until missedWindows full windows have passed.
+// until maxMissedWindows full windows have passed.
 func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	if w.Daily.IsZero() {
 		return wire.StuckAfter
 	}
-	start := w.local(since)
+	start := w.machineTime(since)
 	if w.Daily.IsOpen(start) { // the rest of this opening may be too short
 		wait = w.Daily.ClosesIn(start)
 	}
-	for range missedWindows {
+	for range maxMissedWindows {
 		wait += w.Daily.ClosesIn(start.Add(wait))
 	}
 	return wait
 }
 
-// longClosed reports whether the window is closed now, and was also closed wire.StuckAfter ago. An order that is still
+// isLongClosed reports whether the window is closed now, and was also closed wire.StuckAfter ago. An order that is still
 // downloading then blocks its machine until the next window.
-func (w Window) longClosed(now time.Time) bool {
+func (w Window) isLongClosed(now time.Time) bool {
 	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.StuckAfter)) > 0
 }

@@ -9,10 +9,10 @@ import (
 
 func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 	noon := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
-	o := Order{State: wire.OrderWaiting, SubmittedAt: noon, ExpiresAt: noon.AddDate(0, 0, 30), Waits: []string{wire.OrderOutsideWindow}}
+	o := Order{State: wire.OrderWaiting, SubmittedAt: noon, ExpiresAt: noon.AddDate(0, 0, 30), WaitReasons: []string{wire.OrderOutsideWindow}}
 	o.Extra.Window.Daily, _ = wire.ParseDailyWindow("02:00-04:00")
 	for nights, want := range []bool{false, false, false, true} {
-		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, noon.AddDate(0, 0, nights)); got != want {
+		if got := o.IsStuck(&wire.Machine{Presence: wire.Present}, noon.AddDate(0, 0, nights)); got != want {
 			t.Errorf("after %d nights, stuck is %t", nights, got)
 		}
 	}
@@ -21,7 +21,7 @@ func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
 	o := Order{State: wire.OrderRunning, Extra: Extra{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", Known: true}}}
 	for hour, want := range map[int]bool{3: false, 4: false, 5: true} {
-		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC)); got != want {
+		if got := o.IsStuck(&wire.Machine{Presence: wire.Present}, time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC)); got != want {
 			t.Errorf("at %d o'clock, stuck is %t", hour, got)
 		}
 	}
@@ -29,10 +29,10 @@ func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
 
 func TestOrderIsStuckAfterThreeSundays(t *testing.T) {
 	friday := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
-	o := Order{State: wire.OrderWaiting, SubmittedAt: friday, ExpiresAt: friday.AddDate(0, 0, 30), Waits: []string{wire.OrderOutsideWindow}}
+	o := Order{State: wire.OrderWaiting, SubmittedAt: friday, ExpiresAt: friday.AddDate(0, 0, 30), WaitReasons: []string{wire.OrderOutsideWindow}}
 	o.Extra.Window.Daily = "sun 02:00-04:00"
 	for days, want := range map[int]bool{4: false, 15: false, 16: true} {
-		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, friday.AddDate(0, 0, days)); got != want {
+		if got := o.IsStuck(&wire.Machine{Presence: wire.Present}, friday.AddDate(0, 0, days)); got != want {
 			t.Errorf("after %d days, stuck is %t", days, got)
 		}
 	}
@@ -52,19 +52,19 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 		"an update of app":       {hour: 12, hasApp: true, want: "app"},
 	} {
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
-		var queue []Entry
+		var queue []QueueEntry
 		for i, id := range []string{"base", "app", "other"} {
 			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
-			queue = append(queue, Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra})
+			queue = append(queue, QueueEntry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
 		queue[0].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
 		queue[0].Extra.HadRelease = c.hasBase
-		queue[0].Outdated = c.held
+		queue[0].BasisConflicts = c.held
 		queue[1].Extra.HadRelease = c.hasApp
 		queue[2].Extra.Release = nil
-		Arrange(queue, now)
-		if i := Next(queue, Claim{Idle: true}, now); i < 0 || queue[i].ID != c.want {
+		ApplyReleaseRules(queue, now)
+		if i := NextToDeliver(queue, Claim{Idle: true}, now); i < 0 || queue[i].ID != c.want {
 			t.Errorf("%s: got order %d, want %s", name, i, c.want)
 		}
 	}
@@ -81,18 +81,18 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 		"a user names it for the later one": {app: wire.OrderBasis{Urgent: true}, want: "app"},
 	} {
 		now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-		var queue []Entry
+		var queue []QueueEntry
 		for i, basis := range []wire.OrderBasis{c.base, c.app} {
 			id := []string{"base", "app"}[i]
 			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, Basis: &basis}
-			e := Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra}
-			e.Unhealthy = e.HeedsHealth() // both versions fail everywhere
+			e := QueueEntry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra}
+			e.Unhealthy = e.RespectsHealthHold() // both versions fail everywhere
 			queue = append(queue, e)
 		}
 
-		Arrange(queue, now)
+		ApplyReleaseRules(queue, now)
 		got := ""
-		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {
+		if i := NextToDeliver(queue, Claim{Idle: true}, now); i >= 0 {
 			got = queue[i].ID
 		}
 		if got != c.want {
@@ -102,7 +102,7 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 }
 
 func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
-	idle, session, fullDisk := Claim{Idle: true}, Claim{}, Claim{Idle: true, Holds: "disk_floor"}
+	idle, session, fullDisk := Claim{Idle: true}, Claim{}, Claim{Idle: true, HoldReason: "disk_floor"}
 	for name, c := range map[string]struct {
 		claims  map[int]Claim // by the hour; the window is open from 2 to 4
 		gate    string
@@ -117,29 +117,29 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 		"a session outside the window":  {claims: map[int]Claim{1: session, 5: session}},
 		"no slot":                       {claims: map[int]Claim{3: session}, gate: wire.OrderWaitsSlot},
 		"a canary":                      {claims: map[int]Claim{3: fullDisk}, gate: wire.OrderWaitsCanary},
-		"an earlier release":            {claims: map[int]Claim{3: {Holds: wire.CodeOrderAlone}}, running: &Extra{Release: &wire.ReleaseMark{}}},
+		"an earlier release":            {claims: map[int]Claim{3: {HoldReason: wire.CodeOrderAlone}}, running: &Extra{Release: &wire.ReleaseMark{}}},
 	} {
 		at := func(hour int) time.Time { return time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC) }
-		o := Order{Number: 2, State: wire.OrderWaiting, Alone: true, SubmittedAt: at(0), ExpiresAt: at(100), Waits: []string{wire.OrderOutsideWindow}}
+		o := Order{Number: 2, State: wire.OrderWaiting, Alone: true, SubmittedAt: at(0), ExpiresAt: at(100), WaitReasons: []string{wire.OrderOutsideWindow}}
 		o.Extra.Window.Daily = "02:00-04:00"
-		queue := []Entry{o.Entry()}
-		queue[0].Gate = c.gate
+		queue := []QueueEntry{o.QueueEntry()}
+		queue[0].HoldReason = c.gate
 		if c.running != nil {
-			queue = append(queue, Entry{Number: 1, ID: "first", Claimed: true, Extra: *c.running})
+			queue = append(queue, QueueEntry{Number: 1, ID: "first", Claimed: true, Extra: *c.running})
 		}
 
 		for hour := range 7 {
 			if claim, ok := c.claims[hour]; ok {
-				claim.Have = []string{"first"}
-				for _, e := range Remember(queue, claim, at(hour)) {
+				claim.OrderIDs = []string{"first"}
+				for _, e := range RecordClaim(queue, claim, at(hour)) {
 					o.Extra = e.Extra
 				}
-				if again := Remember(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
+				if again := RecordClaim(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
 					t.Errorf("%s: repeating a claim causes a write", name)
 				}
 			}
 
-			if got := o.Stuck(&wire.Machine{Presence: wire.Present}, at(hour)); got != (c.want && hour >= 4) {
+			if got := o.IsStuck(&wire.Machine{Presence: wire.Present}, at(hour)); got != (c.want && hour >= 4) {
 				t.Errorf("%s: at %d o'clock, stuck is %t", name, hour, got)
 			}
 		}
@@ -157,17 +157,17 @@ func TestRepairPassesLaterVersionOnlyUntilThatIsDue(t *testing.T) { // R51
 		"a new version that is outdated": {hour: 12},
 	} {
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
-		var queue []Entry
+		var queue []QueueEntry
 		for i, version := range []string{"v1", "v2"} {
 			extra := Extra{HadRelease: true, Rank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
-			queue = append(queue, Entry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Extra: extra})
+			queue = append(queue, QueueEntry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
 		queue[0].Extra.Repeats = c.repairs
 		queue[1].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
-		Arrange(queue, now)
+		ApplyReleaseRules(queue, now)
 		got := ""
-		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {
+		if i := NextToDeliver(queue, Claim{Idle: true}, now); i >= 0 {
 			got = queue[i].ID
 		}
 		if got != c.want {

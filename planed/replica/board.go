@@ -37,7 +37,7 @@ type SharedState struct {
 // OpenSharedState loads the replica encryption key from dir and verifies that the other replicas use the same key.
 // The first replica to start creates the key.
 func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*SharedState, error) {
-	founded, err := st.Shared(ctx, recordFiles)
+	founded, err := st.ListShared(ctx, filesRecordName)
 	if err != nil {
 		return nil, err
 	}
@@ -63,12 +63,12 @@ func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*Share
 	}
 
 	b := &SharedState{store: st, key: secret.FromString(string(text))}
-	if b.aead, err = chacha20poly1305.NewX(b.Key("records")[:]); err != nil {
+	if b.aead, err = chacha20poly1305.NewX(b.DeriveKey("records")[:]); err != nil {
 		return nil, err
 	}
 
 	for _, r := range founded {
-		if _, err := b.open(r); err != nil {
+		if _, err := b.decrypt(r); err != nil {
 			return nil, refuse(err)
 		}
 	}
@@ -76,14 +76,14 @@ func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*Share
 	return b, nil
 }
 
-// Key derives a key for the given purpose. All replicas derive the same key.
-func (b *SharedState) Key(purpose string) *[32]byte {
+// DeriveKey derives a key for the given purpose. All replicas derive the same key.
+func (b *SharedState) DeriveKey(purpose string) *[32]byte {
 	h := hmac.New(sha256.New, []byte(b.key.Reveal()))
 	h.Write([]byte(purpose))
 	return (*[32]byte)(h.Sum(nil))
 }
 
-func (b *SharedState) open(r store.Record) ([]byte, error) {
+func (b *SharedState) decrypt(r store.Record) ([]byte, error) {
 	if n := b.aead.NonceSize(); len(r.Value) >= n {
 		if plain, err := b.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
 			return plain, nil
@@ -94,10 +94,10 @@ func (b *SharedState) open(r store.Record) ([]byte, error) {
 
 // read returns a record with its value decrypted. If the record does not exist, the value is nil.
 func (b *SharedState) read(ctx context.Context, name string) (store.Record, error) {
-	found, err := b.store.Shared(ctx, name)
+	found, err := b.store.ListShared(ctx, name)
 	for _, r := range found {
 		if r.Name == name && err == nil {
-			r.Value, err = b.open(r)
+			r.Value, err = b.decrypt(r)
 			return r, err
 		}
 	}
@@ -109,7 +109,7 @@ func (b *SharedState) write(ctx context.Context, r store.Record) error {
 	nonce := make([]byte, b.aead.NonceSize())
 	rand.Read(nonce)
 	r.Value = b.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
-	return b.store.Share(ctx, r)
+	return b.store.PutShared(ctx, r)
 }
 
 // Update changes a record atomically and returns the new value. The callback reports whether it changed the
@@ -134,8 +134,8 @@ func Update[T any](ctx context.Context, b *SharedState, name string, change func
 	}
 }
 
-// FirstUse records the use of a nonce, and reports whether this is its first use on any replica.
-func (b *SharedState) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
+// ClaimNonce records the use of a nonce, and reports whether this is its first use on any replica.
+func (b *SharedState) ClaimNonce(ctx context.Context, use []byte, expires time.Time) (bool, error) {
 	const skew = 5 * time.Minute // keep the record after the expiry, because a replica with a slow clock still accepts the nonce
 	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
 	if errors.Is(err, store.ErrChanged) {

@@ -15,10 +15,10 @@ type Election struct {
 	Instance *Instance
 	Name     string
 
-	term int64 // the latest term in which this replica was the leader
+	lastTerm int64 // the latest term in which this replica was the leader
 }
 
-type holder struct {
+type leaderRecord struct {
 	Process string `json:"process"`
 	Term    int64  `json:"term"`
 }
@@ -31,26 +31,26 @@ func (d *Election) TryLead(ctx context.Context) (term int64) {
 		return 0
 	}
 
-	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.Name, func(h *holder) bool {
-		if h.Process == process(me) || d.alive(ctx, h.Process) {
+	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.Name, func(h *leaderRecord) bool {
+		if h.Process == processID(me) || d.isAlive(ctx, h.Process) {
 			return false
 		}
-		h.Process, h.Term = process(me), max(h.Term, d.term)+1
+		h.Process, h.Term = processID(me), max(h.Term, d.lastTerm)+1
 		return true
 	})
-	if err != nil || h.Process != process(me) {
+	if err != nil || h.Process != processID(me) {
 		return 0
 	}
 
-	d.term = h.Term
+	d.lastTerm = h.Term
 	return h.Term
 }
 
-// alive reports whether the replica process "holder" may still be running. It reloads the status reports first,
+// isAlive reports whether the replica process "holder" may still be running. It reloads the status reports first,
 // because a recently started process is missing from the cached ones.
-func (d *Election) alive(ctx context.Context, holder string) bool {
-	reports, _, err := d.Instance.reports(ctx)
-	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return process(r) == holder && r.State == admin.ReplicaServing })
+func (d *Election) isAlive(ctx context.Context, holder string) bool {
+	reports, _, err := d.Instance.readReports(ctx)
+	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return processID(r) == holder && r.State == admin.ReplicaServing })
 }
 
 // Load returns the progress that a leader last saved, or nil.

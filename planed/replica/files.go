@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-const recordFiles = "files"
+const filesRecordName = "files"
 
 // Files keeps plane.json and the CA files identical on all replicas.
 //
@@ -41,17 +41,17 @@ type Files struct {
 	Shared *SharedState
 	Dir    string
 	Log    hclog.Logger
-	// Taken, if not nil, is called after the files in Dir have been updated from the database.
-	Taken func()
+	// OnUpdated, if not nil, is called after the files in Dir have been updated from the database.
+	OnUpdated func()
 
-	mu     sync.Mutex
-	agreed contents // the files as of the last sync; nil forces a new comparison
+	mu         sync.Mutex
+	lastSynced fileContents // the files as of the last sync; nil forces a new comparison
 }
 
-// contents maps the name of each existing file to its content.
-type contents map[string][]byte
+// fileContents maps the name of each existing file to its content.
+type fileContents map[string][]byte
 
-func (c contents) equal(other contents) bool { return maps.EqualFunc(c, other, bytes.Equal) }
+func (c fileContents) equal(other fileContents) bool { return maps.EqualFunc(c, other, bytes.Equal) }
 
 // edition identifies one set of files. It is the content of datadir.FileEdition.
 type edition struct {
@@ -59,39 +59,39 @@ type edition struct {
 	Digest string `json:"digest"`
 }
 
-func (c contents) digest() string {
+func (c fileContents) digest() string {
 	b, _ := json.Marshal(c) // cannot fail, and sorts the names
 	return contentID("", b)
 }
 
 type filesRecord struct {
-	Edition edition  `json:"edition"`
-	Current contents `json:"current"`
-	Known   []string `json:"known"` // the contentID of every file version published so far
+	Edition edition      `json:"edition"`
+	Current fileContents `json:"current"`
+	Known   []string     `json:"known"` // the contentID of every file version published so far
 }
 
 func contentID(name string, content []byte) string {
 	return fmt.Sprintf("%.12x", sha256.Sum256(append([]byte(name+"\n"), content...)))
 }
 
-func (r *filesRecord) knows(name string, content []byte) bool {
+func (r *filesRecord) wasPublished(name string, content []byte) bool {
 	return slices.Contains(r.Known, contentID(name, content))
 }
 
-// revertedBy reports whether a local file was reverted to earlier content. FileRoots is exempt, so that a
+// isRevertedBy reports whether a local file was reverted to earlier content. FileRoots is exempt, so that a
 // person can always remove a trusted root.
-func (r *filesRecord) revertedBy(local contents) bool {
+func (r *filesRecord) isRevertedBy(local fileContents) bool {
 	for name, b := range local {
-		if name != datadir.FileRoots && !bytes.Equal(b, r.Current[name]) && (r.knows(name, b) || precedes(b, r.Current[name])) {
+		if name != datadir.FileRoots && !bytes.Equal(b, r.Current[name]) && (r.wasPublished(name, b) || isOlderCopy(b, r.Current[name])) {
 			return true
 		}
 	}
 	return false
 }
 
-// precedes reports whether a local certificate or plane.json is older than the shared copy, based on file
+// isOlderCopy reports whether a local certificate or plane.json is older than the shared copy, based on file
 // contents alone. This is needed because restoring a backup loses the list of earlier versions.
-func precedes(local, current []byte) bool {
+func isOlderCopy(local, current []byte) bool {
 	if a, err := ca.DecodeCert(local); err == nil {
 		b, err := ca.DecodeCert(current)
 		return err == nil && a.NotBefore.Before(b.NotBefore)
@@ -100,29 +100,29 @@ func precedes(local, current []byte) bool {
 	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.Former, a.URL) && !slices.Contains(a.Former, b.URL)
 }
 
-// Follow updates the local files if another replica has published a change.
-func (f *Files) Follow(ctx context.Context) error {
+// Pull updates the local files if another replica has published a change.
+func (f *Files) Pull(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r, err := Update(store.Urgent(ctx), f.Shared, recordFiles, func(*filesRecord) bool { return false })
-	if err != nil || (f.agreed != nil && f.agreed.equal(r.Current)) {
+	r, err := Update(store.WithUrgency(ctx), f.Shared, filesRecordName, func(*filesRecord) bool { return false })
+	if err != nil || (f.lastSynced != nil && f.lastSynced.equal(r.Current)) {
 		return err
 	}
-	return f.compare(ctx, false)
+	return f.sync(ctx, false)
 }
 
-// Offer publishes the local files to all replicas. If the local files are outdated, Offer replaces them with
+// Publish publishes the local files to all replicas. If the local files are outdated, Publish replaces them with
 // the shared ones instead. Call it at startup and after a person has changed a file.
-func (f *Files) Offer(ctx context.Context) error {
+func (f *Files) Publish(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.compare(ctx, false)
+	return f.sync(ctx, false)
 }
 
-// compare synchronizes the directory with the shared record. "rotated" is true if a rotation has just changed
+// sync synchronizes the directory with the shared record. "rotated" is true if a rotation has just changed
 // the files. Only a rotation may revert a file to earlier content.
-func (f *Files) compare(ctx context.Context, rotated bool) error {
-	local := contents{}
+func (f *Files) sync(ctx context.Context, rotated bool) error {
+	local := fileContents{}
 	for _, name := range datadir.SharedFiles {
 		if b, err := os.ReadFile(filepath.Join(f.Dir, name)); err == nil {
 			local[name] = b
@@ -138,16 +138,16 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	}
 
 	var unusable error
-	r, err := Update(store.Urgent(ctx), f.Shared, recordFiles, func(r *filesRecord) bool {
+	r, err := Update(store.WithUrgency(ctx), f.Shared, filesRecordName, func(r *filesRecord) bool {
 		ahead := r.Current == nil || had.Number > r.Edition.Number
 		if !ahead && had == r.Edition {
-			ahead = rotated || !r.revertedBy(local)
+			ahead = rotated || !r.isRevertedBy(local)
 		}
 		if !ahead || local.equal(r.Current) {
 			return false
 		}
 
-		if unusable = f.usable(); unusable != nil {
+		if unusable = f.validate(); unusable != nil {
 			return false
 		}
 		if r.Current, r.Edition = local, had; had.Digest != local.digest() {
@@ -155,7 +155,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		}
 
 		for name, content := range local {
-			if !r.knows(name, content) {
+			if !r.wasPublished(name, content) {
 				r.Known = append(r.Known, contentID(name, content))
 			}
 		}
@@ -163,7 +163,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		return true
 	})
 
-	if f.agreed = nil; err != nil { // the next Follow compares again
+	if f.lastSynced = nil; err != nil { // the next Follow compares again
 		return err
 	}
 	if r.Current == nil {
@@ -177,7 +177,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		if had == r.Edition {
 			f.Log.Warn("files in the data directory were reverted or damaged; restoring them from the database")
 		}
-		if err := f.take(&r, local); err != nil {
+		if err := f.writeSharedFiles(&r, local); err != nil {
 			return fmt.Errorf("cannot update the shared files in the data directory: %w", err)
 		}
 	}
@@ -189,28 +189,28 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		}
 	}
 
-	f.agreed = r.Current
+	f.lastSynced = r.Current
 	return nil
 }
 
-func (f *Files) usable() error {
+func (f *Files) validate() error {
 	p, err := datadir.Load(f.Dir)
 	if err == nil {
-		_, err = datadir.Authority(f.Dir, p)
+		_, err = datadir.LoadAuthority(f.Dir, p)
 	}
 	return err
 }
 
-// take writes the shared files to the directory. If a local file has content that was never published, take
+// writeSharedFiles writes the shared files to the directory. If a local file has content that was never published, it
 // first saves it as NAME.replaced.
-func (f *Files) take(r *filesRecord, local contents) (err error) {
+func (f *Files) writeSharedFiles(r *filesRecord, local fileContents) (err error) {
 	for _, name := range datadir.SharedFiles {
 		path, old, current := filepath.Join(f.Dir, name), local[name], r.Current[name]
 		if bytes.Equal(old, current) && (old == nil) == (current == nil) {
 			continue
 		}
 
-		if old != nil && !r.knows(name, old) {
+		if old != nil && !r.wasPublished(name, old) {
 			f.Log.Warn("replacing a locally changed file with the version that the other replicas use", "kept_as", path+".replaced")
 			if err := durable.WriteFile(path+".replaced", old, 0o600); err != nil {
 				return err
@@ -232,48 +232,50 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 		f.Log.Info("updated a shared file from the database", "file", name)
 	}
 
-	if f.Taken != nil {
-		f.Taken()
+	if f.OnUpdated != nil {
+		f.OnUpdated()
 	}
 
 	return nil
 }
 
-// Material wraps m, which manages the plane's URL or trust roots, so that its files stay in sync across
+// SyncedSetting wraps m, which manages the plane's URL or trust roots, so that its files stay in sync across
 // replicas.
-func (f *Files) Material(m rotation.SharedSetting) rotation.SharedSetting { return material{m, f} }
+func (f *Files) SyncedSetting(m rotation.SharedSetting) rotation.SharedSetting {
+	return syncedSetting{m, f}
+}
 
-type material struct {
+type syncedSetting struct {
 	rotation.SharedSetting
 	files *Files
 }
 
 // Load implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
 // engine never adopts an outdated value.
-func (m material) Load() (rotation.Holding, *rotation.Holding, func(), error) {
-	if err := m.files.Follow(context.Background()); err != nil {
-		return rotation.Holding{}, nil, nil, err
+func (m syncedSetting) Load() (rotation.VersionDigest, *rotation.VersionDigest, func(), error) {
+	if err := m.files.Pull(context.Background()); err != nil {
+		return rotation.VersionDigest{}, nil, nil, err
 	}
 	return m.SharedSetting.Load()
 }
 
 // Follow implements rotation.Follower.
-func (m material) Follow(ctx context.Context, s rotation.State) error {
-	err := m.files.Follow(ctx)
+func (m syncedSetting) Follow(ctx context.Context, s rotation.State) error {
+	err := m.files.Pull(ctx)
 	if inner, ok := m.SharedSetting.(rotation.Follower); ok && err == nil {
 		err = inner.Follow(ctx, s)
 	}
 	return err
 }
 
-// Erase implements rotation.SharedSetting. After erasing the old version locally, it publishes the changed files, so
+// EraseAllExcept implements rotation.SharedSetting. After erasing the old version locally, it publishes the changed files, so
 // that they are in the database before the rotation ends.
-func (m material) Erase(keep int64) error {
+func (m syncedSetting) EraseAllExcept(keep int64) error {
 	m.files.mu.Lock()
 	defer m.files.mu.Unlock()
-	if err := m.SharedSetting.Erase(keep); err != nil {
-		m.files.agreed = nil
+	if err := m.SharedSetting.EraseAllExcept(keep); err != nil {
+		m.files.lastSynced = nil
 		return err
 	}
-	return m.files.compare(context.Background(), true)
+	return m.files.sync(context.Background(), true)
 }

@@ -12,22 +12,22 @@ import (
 // decryption for one more period.
 const ticketPeriod = 12 * time.Hour
 
-// Tickets shares TLS session ticket keys, so that a client can resume its session on any replica. The keys
+// TicketKeys shares TLS session ticket keys, so that a client can resume its session on any replica. The keys
 // are random, and old ones are removed.
-type Tickets struct {
+type TicketKeys struct {
 	keys   tls.Config // used only as a container for the ticket keys
 	period int64
 }
 
-// Use makes a listener use the shared keys. SetSessionTicketKeys would not work, because net/http
+// Configure makes a listener use the shared keys. SetSessionTicketKeys would not work, because net/http
 // copies the configuration.
-func (t *Tickets) Use(c *tls.Config) {
+func (t *TicketKeys) Configure(c *tls.Config) {
 	c.WrapSession, c.UnwrapSession = t.keys.EncryptTicket, t.keys.DecryptTicket
 }
 
 // Rotate changes the keys if a new period has begun. The next period's key is accepted early, because the
 // replicas do not all switch keys at the same instant. Calls must not overlap.
-func (t *Tickets) Rotate(ctx context.Context, b *SharedState, now time.Time) error {
+func (t *TicketKeys) Rotate(ctx context.Context, b *SharedState, now time.Time) error {
 	period := now.UnixNano() / int64(ticketPeriod)
 	if period == t.period {
 		return nil

@@ -27,14 +27,14 @@ func TestTicketWorksOnlyInNeighboringPeriods(t *testing.T) {
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: true, ServerName: "plane", ClientSessionCache: tls.NewLRUClientSessionCache(1)}}}
 		resumes := func(at time.Time) bool {
-			var tickets Tickets
+			var tickets TicketKeys
 			if err := tickets.Rotate(t.Context(), shared, at); err != nil {
 				t.Fatal(err)
 			}
 
 			s := httptest.NewUnstartedServer(http.NotFoundHandler())
 			s.TLS = &tls.Config{}
-			tickets.Use(s.TLS)
+			tickets.Configure(s.TLS)
 
 			s.StartTLS()
 			defer s.Close()

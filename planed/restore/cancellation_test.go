@@ -17,14 +17,14 @@ type voidedOrder struct {
 	retried, cancelled, dismissed bool
 }
 
-func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.By, time.Time) (*order.Order, error) {
+func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.Requester, time.Time) (*order.Order, error) {
 	s.cancelled = true
 	o := &order.Order{State: wire.OrderCancelled, Code: wire.OrderPlaneRestored}
 	o.Extra.Retried = s.retried
 	return o, nil
 }
 
-func (s *voidedOrder) DismissOrders(context.Context, wire.Dismissal, machine.By, time.Time) (int, error) {
+func (s *voidedOrder) DismissOrders(context.Context, wire.Dismissal, machine.Requester, time.Time) (int, error) {
 	s.dismissed = true
 	return 1, nil
 }

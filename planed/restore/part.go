@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// The plane's part of a server's backup is a tar archive with datadir.SavedFiles, and then the store.
+// The plane's part of a server's backup is a tar archive with datadir.BackupFiles, and then the store.
 const (
 	// PartStore is the name of the store in that archive. It is a file for Run.
 	PartStore = "store.db"
@@ -53,12 +53,12 @@ func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now t
 	if err := datadir.MarkBackup(dir, saving, now); err != nil {
 		return err
 	}
-	if err := checkCopy(ctx, saving, now); err != nil {
+	if err := checkRestorable(ctx, saving, now); err != nil {
 		return err
 	}
 
 	archive := tar.NewWriter(w)
-	for _, name := range datadir.SavedFiles {
+	for _, name := range datadir.BackupFiles {
 		if err := tarfiles.AddFile(archive, name, filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -71,8 +71,8 @@ func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now t
 	return archive.Close()
 }
 
-// checkCopy keeps backups that Run would refuse from displacing the good ones.
-func checkCopy(ctx context.Context, path string, now time.Time) error {
+// checkRestorable keeps backups that Run would refuse from displacing the good ones.
+func checkRestorable(ctx context.Context, path string, now time.Time) error {
 	st, err := datadir.OpenBackup(path, func() time.Time { return now })
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func checkCopy(ctx context.Context, path string, now time.Time) error {
 	return errors.Join(err, st.Close())
 }
 
-// PlaneOptions are the options of Plane.
+// PlaneOptions are the options of LoadPlane.
 type PlaneOptions struct {
 	Dir string
 	// Invitation is the digest of the secret that opens the plane (package restoremark). If it is zero, the plane is open.
@@ -94,9 +94,9 @@ type PlaneOptions struct {
 	Now          func() time.Time
 }
 
-// Plane restores what SavePlane has written. A directory that has a plane keeps its own keys, which are at least as new.
-// After an interruption, the plane must not start until Plane has been repeated.
-func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error) {
+// LoadPlane restores what SavePlane has written. A directory that has a plane keeps its own keys, which are at least as new.
+// After an interruption, the plane must not start until LoadPlane has been repeated.
+func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error) {
 	unpacked := filepath.Join(o.Dir, unpackingDir)
 	release, err := lockUnpacking(ctx, o.Dir)
 	if err != nil {
@@ -113,10 +113,10 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 		return nil, fmt.Errorf("cannot unpack the plane: %w", err)
 	}
 
-	run := Options{Dir: o.Dir, Backup: filepath.Join(unpacked, PartStore), Accept: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
+	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore), SkipReplay: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
 	if o.Audit != nil {
-		run.Audit = filepath.Join(unpacked, "audit.log")
-		if err := tarfiles.Extract(run.Audit, o.Audit); err != nil {
+		run.AuditFile = filepath.Join(unpacked, "audit.log")
+		if err := tarfiles.Extract(run.AuditFile, o.Audit); err != nil {
 			return nil, err
 		}
 	}
@@ -138,8 +138,8 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 	}
 
 	report, err := Run(ctx, run)
-	if f := fault.Of(err); f != nil && run.Audit != "" { // the person does not know the copy
-		f.Msg = strings.ReplaceAll(f.Msg, run.Audit, "--replay-audit")
+	if f := fault.Of(err); f != nil && run.AuditFile != "" { // the person does not know the copy
+		f.Msg = strings.ReplaceAll(f.Msg, run.AuditFile, "--replay-audit")
 		return nil, f
 	}
 	if err != nil {
@@ -177,7 +177,7 @@ func lockUnpacking(ctx context.Context, dir string) (release func(), err error) 
 
 func unpack(part io.Reader, into string) error {
 	err := tarfiles.Walk(part, func(name string, _ int64, content io.Reader) error {
-		if name != PartStore && !slices.Contains(datadir.SavedFiles, name) {
+		if name != PartStore && !slices.Contains(datadir.BackupFiles, name) {
 			return fmt.Errorf("this planed does not recognize the file %q", name)
 		}
 		return tarfiles.Extract(filepath.Join(into, name), content)
@@ -192,7 +192,7 @@ func unpack(part io.Reader, into string) error {
 // placeFiles moves plane.json last, so that a directory which has that file has all.
 func placeFiles(unpacked, dir string) error {
 	if plane, err := datadir.Load(dir); err == nil {
-		if _, err := datadir.Authority(dir, plane); err == nil {
+		if _, err := datadir.LoadAuthority(dir, plane); err == nil {
 			return nil
 		}
 	}
@@ -201,7 +201,7 @@ func placeFiles(unpacked, dir string) error {
 		return err
 	}
 
-	for _, name := range datadir.SavedFiles {
+	for _, name := range datadir.BackupFiles {
 		if name == datadir.FilePlane {
 			continue
 		}
@@ -218,11 +218,11 @@ func SetAside(path, suffix string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return durable.Rename(path, FreeName(path+suffix))
+	return durable.Rename(path, UnusedPath(path+suffix))
 }
 
-// FreeName returns a path with the first number that no file has.
-func FreeName(path string) string {
+// UnusedPath returns a path with the first number that no file has.
+func UnusedPath(path string) string {
 	for n := 1; ; n++ {
 		numbered := fmt.Sprintf("%s.%d", path, n)
 		if _, err := os.Lstat(numbered); err != nil {

@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 
 func newPlane(t *testing.T, created time.Time) (dir string) {
 	dir = filepath.Join(t.TempDir(), "data")
-	_, err := datadir.Init(t.Context(), datadir.Options{Dir: dir, URL: "https://localhost", Owner: "dana", Now: created})
+	_, err := datadir.Init(t.Context(), datadir.InitOptions{Dir: dir, URL: "https://localhost", Owner: "dana", Now: created})
 	must(t, err)
 	return dir
 }
@@ -47,7 +47,7 @@ func save(t *testing.T, dir string, st store.Store) []byte {
 	return part.Bytes()
 }
 
-var local = machine.By{Actor: "local:test", Owner: true}
+var local = machine.Requester{Actor: "local:test", IsOwner: true}
 
 // addUser adds a user whose key has the user's name as its fingerprint.
 func addUser(t *testing.T, st store.Store, name string) {
@@ -83,8 +83,8 @@ func TestRunVerifiesRootAndChecksum(t *testing.T) { // R54
 
 	run := func(what, code string, o Options) {
 		t.Helper()
-		o.Backup = backup
-		o.Accept = true
+		o.BackupFile = backup
+		o.SkipReplay = true
 		o.Now = time.Now
 		if _, err := Run(t.Context(), o); fault.CodeOf(err) != code {
 			t.Errorf("%s: got %v, want code %q", what, err, code)
@@ -122,7 +122,7 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 	part := save(t, dir, st)
 	for unlocks, want := range map[secret.Digest]error{{}: nil, {1}: restoremark.ErrRestored} {
 		into := t.TempDir()
-		_, err := Plane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: unlocks, Now: time.Now})
+		_, err := LoadPlane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: unlocks, Now: time.Now})
 		must(t, err)
 		if err := restoremark.Open(into).CheckKey("mo"); !errors.Is(err, want) {
 			t.Errorf("lock: got %v, want %v", err, want)
@@ -133,7 +133,7 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 			t.Errorf("session: got %v", err)
 		}
 
-		if _, err := restored.MayLogin(ctx, "zoe", invitation, now); !errors.Is(err, store.ErrRefused) {
+		if _, err := restored.MayLogin(ctx, "zoe", invitation, now); !errors.Is(err, store.ErrLoginRefused) {
 			t.Errorf("invitation: got %v", err)
 		}
 		if after, err := restored.Timeline(ctx); after.Epoch <= before.Epoch {
@@ -152,7 +152,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	}
 	token := secret.New("ft_").Digest()
 	must(t, st.CreateToken(ctx, store.Token{Name: "ci", Owner: "kept", CreatedAt: now, ExpiresAt: now.Add(time.Hour)}, token, local))
-	admitted, err := st.Admit(ctx, machine.Admission{By: machine.By{Person: "kept"}, Installation: secret.Digest{1}, Credential: secret.Digest{2}}, now)
+	admitted, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{1}, Credential: secret.Digest{2}}, now)
 	must(t, err)
 	part := save(t, dir, st)
 
@@ -163,7 +163,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	}
 	_, err = st.DeleteToken(ctx, "ci", local, now)
 	must(t, err)
-	late, err := st.Admit(ctx, machine.Admission{By: machine.By{Person: "kept"}, Installation: secret.Digest{3}, Credential: secret.Digest{4}}, now)
+	late, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Person: "kept"}, Installation: secret.Digest{3}, Credential: secret.Digest{4}}, now)
 	must(t, err)
 	for _, id := range []string{admitted.Row.ID, late.Row.ID} {
 		_, err = st.Edit(ctx, id, store.Change{By: local, At: now, Delete: true})
@@ -178,7 +178,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 
 	into := t.TempDir()
 	restore := func(log string) error {
-		_, err := Plane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: secret.Digest{1}, Audit: strings.NewReader(log), Now: time.Now})
+		_, err := LoadPlane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: secret.Digest{1}, Audit: strings.NewReader(log), Now: time.Now})
 		return err
 	}
 
@@ -228,7 +228,7 @@ func TestRecoveryRequiresLogOrConsentAndVoidsSessions(t *testing.T) { // R55
 	_, err = st.NoteRollback(ctx, store.Evidence{Epoch: time.Now().UnixMilli(), Entry: 99}, now)
 	must(t, err)
 	for _, accept := range []bool{false, true} {
-		if _, err := Recover(ctx, st, Recovery{Accept: accept}, now); (err == nil) != accept {
+		if _, err := Recover(ctx, st, Recovery{SkipReplay: accept}, now); (err == nil) != accept {
 			t.Errorf("accept %t: got %v", accept, err)
 		}
 		if _, err := st.Principal(ctx, session, now); (err == nil) == accept {

@@ -23,9 +23,9 @@ const (
 	DatabaseUnusable = "unusable" // the restore could not retire the database
 )
 
-// retire marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
+// retireDatabase marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
 // database may still be in use, so the restore continues only with --database-lost.
-func (o Options) retire(ctx context.Context, r *Report) error {
+func (o Options) retireDatabase(ctx context.Context, r *Report) error {
 	dsnFile, err := datadir.DSNFile(o.Dir)
 	if dsnFile == "" {
 		return err
@@ -47,7 +47,7 @@ func (o Options) retire(ctx context.Context, r *Report) error {
 }
 
 func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) error {
-	db, err := datadir.Connect(o.Dir, dsnFile)
+	db, err := datadir.ConnectPostgres(o.Dir, dsnFile)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) e
 		return postgres.ErrEmpty
 	}
 
-	if serving, err := db.Serving(ctx); err != nil {
+	if serving, err := db.IsServing(ctx); err != nil {
 		return err
 	} else if serving {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane's database is in use").WithHint("stop all replicas first")
@@ -68,20 +68,20 @@ func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) e
 
 	former := filepath.Join(o.Dir, FormerFile)
 	if _, err := os.Lstat(former); err == nil {
-		return formerExists(former)
+		return formerExistsError(former)
 	}
 
-	if err := keep(ctx, db, former); err == nil {
+	if err := saveDatabaseCopy(ctx, db, former); err == nil {
 		r.Former = former
 	} else if !o.DatabaseLost {
 		return err
 	}
 
-	return db.Set(ctx, status, postgres.Status{State: postgres.Left})
+	return db.SetStatus(ctx, status, postgres.Status{State: postgres.Left})
 }
 
-// keep copies the database to a file, so that a mistaken restore can be undone.
-func keep(ctx context.Context, db *postgres.Database, path string) error {
+// saveDatabaseCopy copies the database to a file, so that a mistaken restore can be undone.
+func saveDatabaseCopy(ctx context.Context, db *postgres.Database, path string) error {
 	tmp, err := durable.CreateTemp(filepath.Split(path))
 	if err != nil {
 		return err

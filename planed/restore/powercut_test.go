@@ -17,7 +17,7 @@ func TestRestoredPlaneIsFlushed(t *testing.T) { // R55
 		part := save(t, dir, openStore(t, dir))
 
 		into := disk.Watch(t.TempDir())
-		_, err := Plane(t.Context(), bytes.NewReader(part), PlaneOptions{Dir: into, Now: time.Now})
+		_, err := LoadPlane(t.Context(), bytes.NewReader(part), PlaneOptions{Dir: into, Now: time.Now})
 		must(t, err)
 		for _, name := range []string{datadir.FileStore, datadir.FilePlane, datadir.FileRootCert} {
 			disk.Require(filepath.Join(into, name))
@@ -29,7 +29,7 @@ func TestReplacedStoreIsFlushed(t *testing.T) { // R55
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
 		must(t, os.WriteFile(dir+"/copy", []byte("store"), 0o600))
-		must(t, Options{Dir: dir}.place(t.Context(), dir+"/copy", &Report{}))
+		must(t, Options{Dir: dir}.installStore(t.Context(), dir+"/copy", &Report{}))
 		disk.Require(filepath.Join(dir, datadir.FileStore))
 	})
 }

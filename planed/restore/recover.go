@@ -25,14 +25,14 @@ import (
 
 // Recovery says where Recover finds the lost changes. The zero value selects the logs that the audit sink has set aside.
 type Recovery struct {
-	Log     io.Reader // a copy of the audit log, or nil
-	LogName string    // for errors
-	Accept  bool      // replay nothing
+	Log        io.Reader // a copy of the audit log, or nil
+	LogName    string    // for errors
+	SkipReplay bool      // replay nothing
 }
 
 const (
-	// maxLost limits the entries that Recover holds in memory.
-	maxLost = 1_000_000
+	// maxLostEntries limits the entries that Recover holds in memory.
+	maxLostEntries = 1_000_000
 	// logPage is how many entries Recover reads between two requests to the store.
 	logPage = 1000
 )
@@ -45,11 +45,11 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 		return nil, err
 	}
 	if timeline.Rollback == nil {
-		return replayRest(ctx, st, from, timeline, now)
+		return replayRemaining(ctx, st, from, timeline, now)
 	}
 
 	report := &Report{Schema: Schema, LostEntry: timeline.Rollback.LostEntry}
-	if !from.Accept {
+	if !from.SkipReplay {
 		lost, err := from.lostEntries(ctx, st, timeline.Rollback.Logs)
 		if err != nil {
 			return nil, err
@@ -75,13 +75,13 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 var errNoRollback = fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback").
 	WithHint("if you rolled the store back, run fleet overview on a workstation that made a change shortly before, so that the plane notices")
 
-// replayRest replays the lost entries that a finished recovery did not have. It cancels no order and invalidates no login.
-func replayRest(ctx context.Context, st store.Store, from Recovery, timeline store.Timeline, now time.Time) (*Report, error) {
+// replayRemaining replays the lost entries that a finished recovery did not have. It cancels no order and invalidates no login.
+func replayRemaining(ctx context.Context, st store.Store, from Recovery, timeline store.Timeline, now time.Time) (*Report, error) {
 	if from.Log == nil || timeline.Epoch == 0 {
 		return nil, errNoRollback
 	}
 
-	lost, err := readLost(ctx, st, from.Log, from.LogName)
+	lost, err := readLostEntries(ctx, st, from.Log, from.LogName)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 	if err != nil {
 		return nil, err
 	}
-	if !later[change{"plane.recover", "plane"}] {
+	if !later[changeKey{"plane.recover", "plane"}] {
 		return nil, errNoRollback
 	}
 
@@ -108,7 +108,7 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 // lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a Log.
 func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved []string) ([]wire.AuditEntry, error) {
 	if from.Log != nil {
-		return readLost(ctx, st, from.Log, from.LogName)
+		return readLostEntries(ctx, st, from.Log, from.LogName)
 	}
 
 	var all []wire.AuditEntry
@@ -122,7 +122,7 @@ func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved
 			return nil, fmt.Errorf("cannot read the audit log: %w", err)
 		}
 
-		lost, err := readLost(ctx, st, file, path)
+		lost, err := readLostEntries(ctx, st, file, path)
 		file.Close()
 		if err != nil {
 			return nil, err
@@ -144,22 +144,22 @@ func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved
 	return all, nil
 }
 
-// readLost returns the entries of a log that follow the last entry that it shares with the store.
-func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) ([]wire.AuditEntry, error) {
+// readLostEntries returns the entries of a log that follow the last entry that it shares with the store.
+func readLostEntries(ctx context.Context, st rollback.Log, log io.Reader, name string) ([]wire.AuditEntry, error) {
 	var storeErr error
 	contains := func(head wire.AuditHead) bool {
-		contained, err := rollback.Contains(ctx, st, head)
+		contained, err := rollback.LogContains(ctx, st, head)
 		storeErr = cmp.Or(storeErr, err)
 		return contained
 	}
 
 	var tail []wire.AuditEntry
-	_, err := audit.ReadCopy(log, func(e wire.AuditEntry) bool {
+	_, err := audit.VerifyCopy(log, func(e wire.AuditEntry) bool {
 		if len(tail) == logPage && contains(audit.Head(tail[logPage-1])) {
 			tail = tail[:0]
 		}
 		tail = append(tail, e)
-		return len(tail) <= maxLost
+		return len(tail) <= maxLostEntries
 	})
 
 	tail = tail[sort.Search(len(tail), func(i int) bool { return !contains(audit.Head(tail[i])) }):]
@@ -167,8 +167,8 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 	case err != nil:
 	case len(tail) == 0:
 		err = errors.New("it contains none of the lost entries")
-	case len(tail) > maxLost-logPage:
-		err = fmt.Errorf("it differs from the store in more than %d entries", maxLost-logPage)
+	case len(tail) > maxLostEntries-logPage:
+		err = fmt.Errorf("it differs from the store in more than %d entries", maxLostEntries-logPage)
 	case tail[0].Seq == 1 || !contains(wire.AuditHead{Seq: tail[0].Seq - 1, Hash: tail[0].Prev}):
 		err = errors.New("it belongs to another plane, or begins after the first lost entry")
 	}
@@ -177,7 +177,7 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 		return nil, storeErr
 	}
 	if err != nil {
-		return nil, refuseLog(name, err)
+		return nil, auditLogError(name, err)
 	}
 
 	return tail, nil
@@ -188,8 +188,8 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.role": "person.role", "machine.transfer": "machine.transfer",
 	"token.delete": "token.create", "person.remove": "person.create"}
 
-// change identifies the audit entries with one action and subject.
-type change struct{ action, subject string }
+// changeKey identifies the audit entries with one action and subject.
+type changeKey struct{ action, subject string }
 
 // subjectOf tells a machine's orders apart. Their entries all have the machine as their subject.
 func subjectOf(e wire.AuditEntry) string {
@@ -209,19 +209,19 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 
 	p := newReplay(st, r)
 	for _, e := range lost[done:] {
-		if !later[change{"order.submit", subjectOf(e)}] { // otherwise the ID may belong to a newer order
+		if !later[changeKey{"order.submit", subjectOf(e)}] { // otherwise the ID may belong to a newer order
 			if err := repeatCancellation(ctx, st, e); err != nil {
 				return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 			}
 		}
-		if later[change{overriddenBy[e.Action], e.Subject}] {
-			p.not(e, "it would undo a change that was made after the rollback")
+		if later[changeKey{overriddenBy[e.Action], e.Subject}] {
+			p.reportNotApplied(e, "it would undo a change that was made after the rollback")
 		} else if err := p.apply(ctx, e); err != nil {
 			return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 		}
 	}
 
-	wasResubmitted := func(subject string, _ *UnfinishedOrder) bool { return later[change{"order.submit", subject}] }
+	wasResubmitted := func(subject string, _ *UnfinishedOrder) bool { return later[changeKey{"order.submit", subject}] }
 	maps.DeleteFunc(p.unfinished, wasResubmitted)
 
 	last := lost[len(lost)-1]
@@ -245,13 +245,13 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 		return nil
 	}
 
-	by := machine.By{Actor: e.Actor, Owner: true}
+	by := machine.Requester{Actor: e.Actor, IsOwner: true}
 	o, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], code, by, e.At.Time)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
 	}
 	// A restore, or a recovery from a shorter log, may have voided it first. A dismissal would also cover a retry's failure.
-	if err == nil && o.Voided() && !o.Extra.Retried {
+	if err == nil && o.IsVoided() && !o.Extra.Retried {
 		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
 	}
 	return err
@@ -259,14 +259,14 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 
 // changesSince returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
 // time of their lost entry.
-func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[change]bool, error) {
+func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[changeKey]bool, error) {
 	type timedChange struct {
-		change
+		changeKey
 		at int64
 	}
 
 	timed := func(e wire.AuditEntry) timedChange {
-		return timedChange{change{e.Action, subjectOf(e)}, e.At.UnixMilli()}
+		return timedChange{changeKey{e.Action, subjectOf(e)}, e.At.UnixMilli()}
 	}
 
 	wasLost := map[timedChange]bool{}
@@ -275,12 +275,12 @@ func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) 
 	}
 
 	seq := lost[0].Seq - 1
-	changes := map[change]bool{}
+	changes := map[changeKey]bool{}
 	for {
 		page, err := st.Audit(ctx, store.AuditFilter{After: seq, Limit: logPage})
 		for _, e := range page.Entries {
 			if !wasLost[timed(e)] {
-				changes[change{e.Action, subjectOf(e)}] = true
+				changes[changeKey{e.Action, subjectOf(e)}] = true
 			}
 			seq = e.Seq
 		}

@@ -19,7 +19,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	}
 	defer st.Close()
 
-	now, owner := time.Now(), machine.By{Actor: "local:test", Owner: true}
+	now, owner := time.Now(), machine.Requester{Actor: "local:test", IsOwner: true}
 	for _, change := range []store.PersonChange{
 		{Name: "zoe", Role: wire.RoleOwner, Access: []store.AccessKey{{Fingerprint: "SHA256:z", Key: "z"}}},
 		{Name: "mo", Role: wire.RoleOperator, Access: []store.AccessKey{{Fingerprint: "SHA256:m", Key: "m"}}},

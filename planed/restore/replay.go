@@ -16,40 +16,40 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// chain reads the entries of an audit log in order. It verifies that they continue the audit log in
+// chainVerifier reads the entries of an audit log in order. It verifies that they continue the audit log in
 // the backup.
-type chain struct {
-	head  wire.AuditHead // the last verified entry; initially the backup's last entry
-	met   bool           // the last entry of the backup was found in the log
-	at    *wire.Time
-	apply func(wire.AuditEntry) error // called for each verified entry that the backup does not have
+type chainVerifier struct {
+	head            wire.AuditHead // the last verified entry; initially the backup's last entry
+	foundBackupHead bool           // the last entry of the backup was found in the log
+	lastEntryAt     *wire.Time
+	onNewEntry      func(wire.AuditEntry) error // called for each verified entry that the backup does not have
 }
 
-func (c *chain) add(e wire.AuditEntry) error {
-	if !c.met {
+func (c *chainVerifier) add(e wire.AuditEntry) error {
+	if !c.foundBackupHead {
 		switch {
 		case e.Seq == c.head.Seq && e.Hash == c.head.Hash:
-			c.met, c.at = true, new(wire.Time(e.At))
+			c.foundBackupHead, c.lastEntryAt = true, new(wire.Time(e.At))
 			return nil
 		case e.Seq == c.head.Seq:
 			return fmt.Errorf("entry %d differs from the one in the backup: the log belongs to another plane, or was truncated and then appended to", e.Seq)
 		case e.Seq < c.head.Seq:
 			return nil
 		}
-		c.met = e.Seq == c.head.Seq+1 // the log may omit the backup's last entry and start with the next one
+		c.foundBackupHead = e.Seq == c.head.Seq+1 // the log may omit the backup's last entry and start with the next one
 	}
 
-	head, err := audit.Next(c.head, e)
+	head, err := audit.VerifyNext(c.head, e)
 	if err != nil {
 		return err
 	}
 
-	c.head, c.at = head, new(wire.Time(e.At))
-	return c.apply(e)
+	c.head, c.lastEntryAt = head, new(wire.Time(e.At))
+	return c.onNewEntry(e)
 }
 
-// target is the part of the store that a replay changes.
-type target interface {
+// replayStore is the part of the store that a replay changes.
+type replayStore interface {
 	store.Machines
 	store.Principals
 	store.Persons
@@ -60,49 +60,49 @@ type target interface {
 
 // machineOutcome records what has happened to a machine since the backup.
 type machineOutcome struct {
-	admitted  bool // the machine was admitted or readmitted, so the backup lacks its credential
-	promoted  int
-	deleted   bool
-	rotated   bool   // a rotation was requested or completed
-	kind      string // the kind of credential that was last requested or used, if the log says
-	suspected bool   // the machine was a suspected clone
+	admitted       bool // the machine was admitted or readmitted, so the backup lacks its credential
+	promotions     int
+	deleted        bool
+	rotated        bool   // a rotation was requested or completed
+	credentialKind string // the kind of credential that was last requested or used, if the log says
+	suspectedClone bool   // the machine was a suspected clone
 }
 
 type replay struct {
-	st        target
-	out       *Replayed
-	machines  map[string]*machineOutcome
-	materials map[string]*rotation.State
-	order     []string
-	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
+	st             replayStore
+	report         *Replayed
+	machines       map[string]*machineOutcome
+	rotationByKind map[string]*rotation.State
+	machineOrder   []string
+	removedPersons map[string]bool // names of removed persons; later entries with such a name are about somebody else
 
 	unfinished map[string]*UnfinishedOrder // by subjectOf
 }
 
 // newReplay returns a replay that fills in r.Replayed.
-func newReplay(st target, r *Report) *replay {
+func newReplay(st replayStore, r *Report) *replay {
 	r.Replayed = &Replayed{
 		Deleted:    []string{},
 		Locked:     []string{},
 		Removed:    []string{},
 		Keys:       []string{},
 		Tokens:     []string{},
-		Lost:       []Lost{},
+		Lost:       []LostMachine{},
 		NotApplied: []NotApplied{},
 	}
-	return &replay{st: st, out: r.Replayed, machines: map[string]*machineOutcome{}, materials: map[string]*rotation.State{}, removed: map[string]bool{},
+	return &replay{st: st, report: r.Replayed, machines: map[string]*machineOutcome{}, rotationByKind: map[string]*rotation.State{}, removedPersons: map[string]bool{},
 		unfinished: map[string]*UnfinishedOrder{}}
 }
 
 // finish follows the last entry.
 func (p *replay) finish(ctx context.Context, now time.Time) error {
-	if err := p.revive(ctx, now); err != nil {
+	if err := p.markUndoneRotations(ctx, now); err != nil {
 		return err
 	}
 	if err := p.listUnfinished(ctx); err != nil {
 		return err
 	}
-	return p.name(ctx)
+	return p.reportLostMachines(ctx)
 }
 
 func (p *replay) outcomeFor(id string) *machineOutcome {
@@ -110,7 +110,7 @@ func (p *replay) outcomeFor(id string) *machineOutcome {
 	if f == nil {
 		f = &machineOutcome{}
 		p.machines[id] = f
-		p.order = append(p.order, id)
+		p.machineOrder = append(p.machineOrder, id)
 	}
 	return f
 }
@@ -118,62 +118,62 @@ func (p *replay) outcomeFor(id string) *machineOutcome {
 // apply replays an audit entry if it records a deletion, removal, lock, unlock, lowered role or transfer. It also
 // tracks what has happened to each machine since the backup.
 func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
-	by := machine.By{Actor: e.Actor, Owner: true}
+	by := machine.Requester{Actor: e.Actor, IsOwner: true}
 	kind, name, _ := strings.Cut(e.Subject, ":")
 	switch {
 	case kind == "machine":
 		p.trackOrder(e, name)
-		return p.machine(ctx, e, name, by)
+		return p.applyMachineEntry(ctx, e, name, by)
 	case kind == "material":
-		return p.material(ctx, e, name)
-	case kind == "person" && !p.removed[name]:
-		return p.person(ctx, e, name, by)
+		return p.applyRotationEntry(ctx, e, name)
+	case kind == "person" && !p.removedPersons[name]:
+		return p.applyPersonEntry(ctx, e, name, by)
 	case e.Action == "image.retire":
 		digest, err := secret.ParseDigest(e.Detail["digest"])
 		if err != nil {
 			return err
 		}
-		return ignore(p.st.EndImageToken(ctx, digest, by, e.At.Time), store.ErrNotFound)
+		return ignoreErr(p.st.RevokeImageToken(ctx, digest, by, e.At.Time), store.ErrNotFound)
 	case e.Action == "token.delete":
 		_, err := p.st.DeleteToken(ctx, name, by, e.At.Time)
 		if err == nil {
-			p.out.Tokens = append(p.out.Tokens, name)
+			p.report.Tokens = append(p.report.Tokens, name)
 		}
-		return ignore(err, store.ErrNotFound) // the token was created after the backup, or its owner was removed
+		return ignoreErr(err, store.ErrNotFound) // the token was created after the backup, or its owner was removed
 	}
 
 	return nil
 }
 
-func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by machine.By) error {
+func (p *replay) applyMachineEntry(ctx context.Context, e wire.AuditEntry, id string, by machine.Requester) error {
 	if strings.HasPrefix(e.Action, "credential.") || e.Action == "machine.request" || e.Action == "machine.clone_suspected" {
-		p.outcomeFor(id).credential(e)
+		p.outcomeFor(id).recordRotation(e)
 	}
 
 	switch e.Action {
 	case "machine.admit", "machine.readmit":
 		f := p.outcomeFor(id)
-		f.admitted, f.promoted = true, 0
+		f.admitted, f.promotions = true, 0
 	case "credential.promote":
-		p.outcomeFor(id).promoted++
+		p.outcomeFor(id).promotions++
 	case "machine.transfer":
 		to := e.Detail["owner"]
 		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Transfer: &to})
 		if errors.Is(err, store.ErrNoPerson) || errors.Is(err, store.ErrLocked) {
-			p.not(e, err.Error())
+			p.reportNotApplied(e, err.Error())
 			return nil
 		}
-		return p.unknown(err)
+		return p.ignoreMissingMachine(err)
 	case "machine.delete":
 		p.outcomeFor(id).deleted = true
 		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Delete: true})
 		if err == nil {
-			p.out.Deleted = append(p.out.Deleted, id)
+			p.report.Deleted = append(p.report.Deleted, id)
 		}
 		if errors.Is(err, store.ErrNotFound) {
 			return p.addTombstone(ctx, id, by, e.At.Time)
 		}
-		return p.unknown(err)
+		return p.ignoreMissingMachine(err)
 	}
 
 	return nil
@@ -181,36 +181,36 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 
 // addTombstone keeps a machine that was admitted and deleted after the backup from being admitted again (R57). A tombstone
 // is a deleted row, so it first creates one whose credential nobody has.
-func (p *replay) addTombstone(ctx context.Context, id string, by machine.By, at time.Time) error {
+func (p *replay) addTombstone(ctx context.Context, id string, by machine.Requester, at time.Time) error {
 	_, err := p.st.Admit(ctx, machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("").Digest(),
-		Again: &machine.FormerIdentity{ID: id, Generation: 1}}, at)
+		FormerIdentity: &machine.FormerIdentity{ID: id, Generation: 1}}, at)
 	if err == nil {
 		_, err = p.st.Edit(ctx, id, store.Change{By: by, At: at, Delete: true})
 	}
 	return err
 }
 
-// unknown ignores the errors for a machine that is missing from the backup or already deleted, since there is
+// ignoreMissingMachine ignores the errors for a machine that is missing from the backup or already deleted, since there is
 // nothing to replay for it. It returns other errors unchanged.
-func (p *replay) unknown(err error) error {
+func (p *replay) ignoreMissingMachine(err error) error {
 	var gone *store.GoneError
 	if errors.As(err, &gone) {
 		return nil
 	}
-	return ignore(err, store.ErrNotFound)
+	return ignoreErr(err, store.ErrNotFound)
 }
 
-func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by machine.By) error {
+func (p *replay) applyPersonEntry(ctx context.Context, e wire.AuditEntry, name string, by machine.Requester) error {
 	change := store.PersonChange{By: by, At: e.At.Time, Name: name}
 	var list *[]string
 	word := name
 	switch e.Action {
 	case "person.lock":
-		change.Lock, list = true, &p.out.Locked
+		change.Lock, list = true, &p.report.Locked
 	case "person.unlock":
 		change.Unlock = true
 	case "person.remove":
-		change.Remove, list, p.removed[name] = true, &p.out.Removed, true
+		change.Remove, list, p.removedPersons[name] = true, &p.report.Removed, true
 	case "person.role":
 		known := wire.IsRole(e.Detail["role"]) || e.Detail["role"] == wire.RoleLimited
 		if !known || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
@@ -218,11 +218,11 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		}
 		change.Role = e.Detail["role"]
 	case "person.key_limit":
-		p.not(e, "the log does not contain the full key; if the key is still in the team, run fleet team add for it again")
+		p.reportNotApplied(e, "the log does not contain the full key; if the key is still in the team, run fleet team add for it again")
 		return nil
 	case "person.key_remove":
 		word = e.Detail["key"]
-		change.RemoveKey, list = word, &p.out.Keys
+		change.RemoveKey, list = word, &p.report.Keys
 	default:
 		return nil
 	}
@@ -232,51 +232,51 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		// The person cannot be removed, because they still own machines in the restored store. (The transfer of
 		// those machines could not be replayed, since the recipient is not in the backup.) Lock the person
 		// instead, which also denies them access.
-		p.not(e, "the user was locked instead of removed, because they own machines in the backup")
-		change.Remove, change.Lock, list = false, true, &p.out.Locked
+		p.reportNotApplied(e, "the user was locked instead of removed, because they own machines in the backup")
+		change.Remove, change.Lock, list = false, true, &p.report.Locked
 		_, err = p.st.ChangePerson(ctx, change)
 	}
 
 	switch {
 	case errors.Is(err, store.ErrLastOwner):
 		// The change would leave no owner who can log in. Skip it, even if its purpose was to remove a stolen key.
-		p.not(e, "the backup has no other owner who can log in; if this owner's key may have been stolen, run planed recover-owner --lock-others before you start the plane")
+		p.reportNotApplied(e, "the backup has no other owner who can log in; if this owner's key may have been stolen, run planed recover-owner --lock-others before you start the plane")
 		return nil
 	case err == nil && list != nil:
 		*list = append(*list, word)
 	case err == nil && change.Unlock:
-		p.out.Locked = slices.DeleteFunc(p.out.Locked, func(s string) bool { return s == name }) // the person was unlocked again
+		p.report.Locked = slices.DeleteFunc(p.report.Locked, func(s string) bool { return s == name }) // the person was unlocked again
 	}
 
-	return ignore(ignore(err, store.ErrNoPerson), store.ErrNotFound)
+	return ignoreErr(ignoreErr(err, store.ErrNoPerson), store.ErrNotFound)
 }
 
-func (p *replay) not(e wire.AuditEntry, why string) {
-	p.out.NotApplied = append(p.out.NotApplied, NotApplied{Seq: e.Seq, Action: e.Action, Subject: e.Subject, Why: why})
+func (p *replay) reportNotApplied(e wire.AuditEntry, why string) {
+	p.report.NotApplied = append(p.report.NotApplied, NotApplied{Seq: e.Seq, Action: e.Action, Subject: e.Subject, Why: why})
 }
 
-func ignore(err, what error) error {
+func ignoreErr(err, what error) error {
 	if errors.Is(err, what) {
 		return nil
 	}
 	return err
 }
 
-// name adds to the report the machines that the restored plane may no longer recognize. Some of them may still
+// reportLostMachines adds to the report the machines that the restored plane may no longer recognize. Some of them may still
 // be able to reconnect, if they have kept a credential that is in the backup.
-func (p *replay) name(ctx context.Context) error {
-	for _, id := range p.order {
+func (p *replay) reportLostMachines(ctx context.Context) error {
+	for _, id := range p.machineOrder {
 		f := p.machines[id]
 		if f.deleted {
 			continue
 		}
 
 		r, err := p.st.Machine(ctx, id)
-		if err := p.unknown(err); err != nil {
+		if err := p.ignoreMissingMachine(err); err != nil {
 			return err
 		}
 
-		lost := Lost{Machine: id}
+		lost := LostMachine{Machine: id}
 		known := 1 // the machine can still reconnect after this many rotations
 		if r != nil {
 			lost.Name = r.Name
@@ -290,13 +290,13 @@ func (p *replay) name(ctx context.Context) error {
 			lost.Why = "it was admitted after the backup (in a team, run fleet admit " + id + " --again)"
 		case f.admitted:
 			lost.Why = "it was admitted again after the backup"
-		case f.promoted > known:
-			lost.Why = fmt.Sprintf("its credential was rotated %d times after the backup", f.promoted)
+		case f.promotions > known:
+			lost.Why = fmt.Sprintf("its credential was rotated %d times after the backup", f.promotions)
 		default:
 			continue
 		}
 
-		p.out.Lost = append(p.out.Lost, lost)
+		p.report.Lost = append(p.report.Lost, lost)
 	}
 
 	return nil

@@ -14,7 +14,7 @@ func FuzzChain(f *testing.F) {
 	head := audit.Genesis
 	var entries []wire.AuditEntry
 	for _, action := range []string{"machine.admit", "machine.delete", "person.lock"} {
-		e := audit.Link(head, audit.Event{At: time.Unix(1, 0), Actor: "person:dana", Action: action, Subject: "machine:m"})
+		e := audit.NextEntry(head, audit.Event{At: time.Unix(1, 0), Actor: "person:dana", Action: action, Subject: "machine:m"})
 		head, entries = audit.Head(e), append(entries, e)
 	}
 
@@ -27,7 +27,7 @@ func FuzzChain(f *testing.F) {
 		}
 
 		var applied []wire.AuditEntry
-		c := chain{head: start, apply: func(e wire.AuditEntry) error { applied = append(applied, e); return nil }}
+		c := chainVerifier{head: start, onNewEntry: func(e wire.AuditEntry) error { applied = append(applied, e); return nil }}
 		list := append([]wire.AuditEntry(nil), entries...)
 		e := &list[int(which)%len(list)]
 		e.Seq, e.Action = seq, action
@@ -43,7 +43,7 @@ func FuzzChain(f *testing.F) {
 
 		want := start
 		for _, e := range applied {
-			next, err := audit.Next(want, e)
+			next, err := audit.VerifyNext(want, e)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// SavedFiles is the hint for a data directory that lacks the plane's own files.
-func SavedFiles(dir string) string {
+// MissingFilesHint returns the hint for a data directory that lacks the plane's own files.
+func MissingFilesHint(dir string) string {
 	return "a backup contains no keys; copy the saved files from the plane's data directory into " + command.Quote(dir) +
 		" (at least plane.json, root.pem, intermediate.pem and intermediate.key), and run this command again"
 }
@@ -22,7 +22,7 @@ func SavedFiles(dir string) string {
 func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) error {
 	here, err := datadir.RootOf(o.Dir)
 	if err != nil {
-		return fault.Of(err).WithHint("%s", SavedFiles(o.Dir))
+		return fault.Of(err).WithHint("%s", MissingFilesHint(o.Dir))
 	}
 
 	then, err := st.BackupRoot()
@@ -32,7 +32,7 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 
 	r.CAPin = then.Pin
 	if then.Pin == "" {
-		then.PlaneCreated, err = created(ctx, st)
+		then.PlaneCreated, err = planeCreatedAt(ctx, st)
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 	case then.Pin == here.Pin:
 	case !then.PlaneCreated.IsZero() && then.PlaneCreated.Sub(here.PlaneCreated).Abs() > time.Millisecond:
 		refusal = fault.New(fault.Refused, "other_root",
-			"backup %s belongs to another plane: its machines do not trust the root certificate in %s", o.Backup, o.Dir)
+			"backup %s belongs to another plane: its machines do not trust the root certificate in %s", o.BackupFile, o.Dir)
 	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
 		refusal = fault.New(fault.Refused, "other_root", "the root certificate in %s is outdated: the backup requires root %s", o.Dir, then.Pin)
 	}
@@ -57,11 +57,11 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 		return nil
 	}
 
-	return refusal.WithHint("%s\nif these files are lost, add --accept-other-root, and install every machine again", SavedFiles(o.Dir))
+	return refusal.WithHint("%s\nif these files are lost, add --accept-other-root, and install every machine again", MissingFilesHint(o.Dir))
 }
 
-// created returns when planed init ran, according to the audit log. It returns the zero time if that entry is pruned.
-func created(ctx context.Context, st store.Auditor) (time.Time, error) {
+// planeCreatedAt returns when planed init ran, according to the audit log. It returns the zero time if that entry is pruned.
+func planeCreatedAt(ctx context.Context, st store.Auditor) (time.Time, error) {
 	log, err := st.Audit(ctx, store.AuditFilter{Limit: 1})
 	if err != nil || len(log.Entries) == 0 || log.Entries[0].Actor != "local:init" {
 		return time.Time{}, err

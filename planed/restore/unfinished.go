@@ -42,13 +42,13 @@ func (p *replay) listUnfinished(ctx context.Context) error {
 		}
 
 		r, err := p.st.Machine(ctx, o.Machine)
-		if err := p.unknown(err); err != nil {
+		if err := p.ignoreMissingMachine(err); err != nil {
 			return err
 		}
 		if r != nil {
 			o.Name = r.Name
 		}
-		p.out.Unfinished = append(p.out.Unfinished, o)
+		p.report.Unfinished = append(p.report.Unfinished, o)
 	}
 
 	return nil

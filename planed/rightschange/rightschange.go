@@ -31,7 +31,7 @@
 // # Where this could break
 //
 // A key could be removed between the check and the change. A store therefore decides in
-// the transaction that makes the change (machine.By carries the Proof).
+// the transaction that makes the change (machine.Requester carries the Proof).
 //
 // The package must not know about HTTP, stores or signatures.
 package rightschange
@@ -42,29 +42,29 @@ import (
 )
 
 const (
-	// Recent is how long after logging in a person can make changes without signing again.
-	Recent = 10 * time.Minute
-	// Youth is how long a key added to an existing person must wait before it can vouch.
-	Youth = time.Hour
+	// RecentLoginWindow is how long after logging in a person can make changes without signing again.
+	RecentLoginWindow = 10 * time.Minute
+	// NewKeyWaitPeriod is how long a key added to an existing person must wait before it can vouch.
+	NewKeyWaitPeriod = time.Hour
 )
 
 var (
 	// ErrUnsigned is the error for a change without a recent signature.
 	ErrUnsigned = errors.New("this change requires a signature from your SSH key, or a login within the last ten minutes")
-	// ErrUntouched means that the plane requires a security key, and the person has not recently touched one to
+	// ErrTouchRequired means that the plane requires a security key, and the person has not recently touched one to
 	// sign.
-	ErrUntouched = errors.New("this change requires a touch of your security key, unless you touched it to log in within the last ten minutes")
+	ErrTouchRequired = errors.New("this change requires a touch of your security key, unless you touched it to log in within the last ten minutes")
 )
 
-// YoungError means that the signing key was added too recently to authorize changes.
-type YoungError struct {
-	Key  string    // fingerprint
-	From time.Time // when the key can first authorize changes
+// KeyTooNewError means that the signing key was added too recently to authorize changes.
+type KeyTooNewError struct {
+	Key       string    // fingerprint
+	ValidFrom time.Time // when the key can first authorize changes
 }
 
-func (e *YoungError) Error() string {
+func (e *KeyTooNewError) Error() string {
 	return "the key " + e.Key + " was added less than an hour ago; it can log in, but it cannot sign changes until " +
-		e.From.UTC().Format(time.DateTime) + " UTC" // the plane does not know the reader's zone
+		e.ValidFrom.UTC().Format(time.DateTime) + " UTC" // the plane does not know the reader's zone
 }
 
 // Proof describes how a request was signed. The zero value stands for an unsigned request.
@@ -76,23 +76,23 @@ type Proof struct {
 
 // Signature describes a signature that was made with one of the person's keys.
 type Signature struct {
-	Key     string    // fingerprint
-	From    time.Time // when the key can first authorize changes; zero if it has no waiting period
-	At      time.Time // when the key signed
-	Touched bool
+	Key       string    // fingerprint
+	ValidFrom time.Time // when the key can first authorize changes; zero if it has no waiting period
+	SignedAt  time.Time // when the key signed
+	Touched   bool
 }
 
 // Check returns nil if the signature authorizes a change at the given time.
 func (s Signature) Check(needsTouch bool, now time.Time) error {
-	switch old := now.Sub(s.At).Abs() >= Recent; { // Abs, because At is in the future if the clock was set back
+	switch old := now.Sub(s.SignedAt).Abs() >= RecentLoginWindow; { // Abs, because SignedAt is in the future if the clock was set back
 	case old && needsTouch:
-		return ErrUntouched
+		return ErrTouchRequired
 	case old:
 		return ErrUnsigned
-	case s.At.Before(s.From):
-		return &YoungError{Key: s.Key, From: s.From}
+	case s.SignedAt.Before(s.ValidFrom):
+		return &KeyTooNewError{Key: s.Key, ValidFrom: s.ValidFrom}
 	case needsTouch && !s.Touched:
-		return ErrUntouched
+		return ErrTouchRequired
 	}
 	return nil
 }

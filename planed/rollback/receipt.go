@@ -18,14 +18,14 @@ type receipt struct {
 }
 
 const (
-	halfSum   = sha256.Size / 2
-	signedLen = 8 + 8 + halfSum
+	halfHashLen = sha256.Size / 2
+	signedLen   = 8 + 8 + halfHashLen
 )
 
-func tag(key, signed []byte) []byte {
+func receiptMAC(key, signed []byte) []byte {
 	mac := hmac.New(sha256.New, key)
 	mac.Write(signed)
-	return mac.Sum(nil)[:halfSum]
+	return mac.Sum(nil)[:halfHashLen]
 }
 
 func (r receipt) encode(key []byte) string {
@@ -34,7 +34,7 @@ func (r receipt) encode(key []byte) string {
 	binary.BigEndian.PutUint64(signed, uint64(r.epoch))
 	binary.BigEndian.PutUint64(signed[8:], r.head.Seq)
 	copy(signed[16:], hash)
-	return base64.RawURLEncoding.EncodeToString(append(signed, tag(key, signed)...))
+	return base64.RawURLEncoding.EncodeToString(append(signed, receiptMAC(key, signed)...))
 }
 
 // parseReceipt returns false unless the text was encoded with this key.
@@ -43,7 +43,7 @@ func parseReceipt(key []byte, text string) (receipt, bool) {
 		return receipt{}, false
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(raw) != signedLen+halfSum || !hmac.Equal(raw[signedLen:], tag(key, raw[:signedLen])) {
+	if err != nil || len(raw) != signedLen+halfHashLen || !hmac.Equal(raw[signedLen:], receiptMAC(key, raw[:signedLen])) {
 		return receipt{}, false
 	}
 	head := wire.AuditHead{Seq: binary.BigEndian.Uint64(raw[8:]), Hash: hex.EncodeToString(raw[16:signedLen])}

@@ -37,12 +37,12 @@ import (
 )
 
 const (
-	// staleAfter is how long the Watch keeps handing out one receipt without reading the store.
+	// staleAfter is how long the Detector keeps handing out one receipt without reading the store.
 	staleAfter = time.Second
-	// readTimeout limits how long a request waits for the Watch.
+	// readTimeout limits how long a request waits for the Detector.
 	readTimeout = 2 * time.Second
-	// maxJudged limits the receipts that the Watch remembers as harmless.
-	maxJudged = 4096
+	// maxVerified limits the receipts that the Detector remembers as harmless.
+	maxVerified = 4096
 )
 
 // Log is the audit log of a store.
@@ -50,7 +50,7 @@ type Log interface {
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
 }
 
-// Store is the part of the plane's store that a Watch uses.
+// Store is the part of the plane's store that a Detector uses.
 type Store interface {
 	Log
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
@@ -58,8 +58,8 @@ type Store interface {
 	NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error)
 }
 
-// Contains reports whether the log contains a head, or has pruned it. head.Hash can be a prefix of the hash.
-func Contains(ctx context.Context, log Log, head wire.AuditHead) (bool, error) {
+// LogContains reports whether the log contains a head, or has pruned it. head.Hash can be a prefix of the hash.
+func LogContains(ctx context.Context, log Log, head wire.AuditHead) (bool, error) {
 	if head.Seq == 0 {
 		return true, nil
 	}
@@ -79,30 +79,30 @@ func Contains(ctx context.Context, log Log, head wire.AuditHead) (bool, error) {
 	return true, nil
 }
 
-// Watch issues and judges receipts. It is safe for concurrent use.
-type Watch struct {
+// Detector issues and judges receipts. It is safe for concurrent use.
+type Detector struct {
 	Store Store
 	Key   []byte // the same on all replicas, and across restarts
 	Log   hclog.Logger
 
-	latest atomic.Pointer[issued]
+	latest atomic.Pointer[issuedReceipt]
 
-	mu     sync.Mutex
-	judged map[string]bool
+	mu       sync.Mutex
+	verified map[string]bool
 }
 
-// issued is the receipt that the Watch currently hands out.
-type issued struct {
+// issuedReceipt is the receipt that the Detector currently hands out.
+type issuedReceipt struct {
 	receipt
 	text   string
 	readAt time.Time
 }
 
-// Judge records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an error, the
+// CheckReceipt records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an error, the
 // witness must keep its receipt.
-func (w *Watch) Judge(ctx context.Context, text, witness string) error {
+func (w *Detector) CheckReceipt(ctx context.Context, text, witness string) error {
 	r, ok := parseReceipt(w.Key, text)
-	if !ok || w.wasJudged(text) {
+	if !ok || w.wasVerified(text) {
 		return nil
 	}
 
@@ -116,40 +116,40 @@ func (w *Watch) Judge(ctx context.Context, text, witness string) error {
 
 	// Another replica may have issued a newer receipt than this one has. The witness must not trade it for an older one.
 	if old := w.latest.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
-		w.latest.CompareAndSwap(old, &issued{r, text, old.readAt})
+		w.latest.CompareAndSwap(old, &issuedReceipt{r, text, old.readAt})
 	}
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.judged == nil || len(w.judged) == maxJudged {
-		w.judged = map[string]bool{}
+	if w.verified == nil || len(w.verified) == maxVerified {
+		w.verified = map[string]bool{}
 	}
 
-	w.judged[text] = true
+	w.verified[text] = true
 	return nil
 }
 
-func (w *Watch) wasJudged(text string) bool {
+func (w *Detector) wasVerified(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.judged[text]
+	return w.verified[text]
 }
 
 // verify reports whether the store contains the receipt's head, and records a rollback if that is news.
-func (w *Watch) verify(ctx context.Context, r receipt, witness string) (contained bool, err error) {
-	if contained, err = Contains(ctx, w.Store, r.head); contained || err != nil {
+func (w *Detector) verify(ctx context.Context, r receipt, witness string) (contained bool, err error) {
+	if contained, err = LogContains(ctx, w.Store, r.head); contained || err != nil {
 		return contained, err
 	}
 	timeline, err := w.Store.Timeline(ctx)
 	if err != nil || r.epoch < timeline.Epoch {
 		return false, err
 	}
-	return false, w.Note(ctx, store.Evidence{Epoch: r.epoch, Entry: r.head.Seq, Witness: witness})
+	return false, w.RecordEvidence(ctx, store.Evidence{Epoch: r.epoch, Entry: r.head.Seq, Witness: witness})
 }
 
-// Note records evidence that needs no authentication.
-func (w *Watch) Note(ctx context.Context, e store.Evidence) error {
+// RecordEvidence records evidence that needs no authentication.
+func (w *Detector) RecordEvidence(ctx context.Context, e store.Evidence) error {
 	noted, err := w.Store.NoteRollback(ctx, e, time.Now())
 	if noted {
 		w.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.Entry, "witness", e.Witness)
@@ -157,8 +157,8 @@ func (w *Watch) Note(ctx context.Context, e store.Evidence) error {
 	return err
 }
 
-// VerifyOwn judges the latest receipt that this process has issued.
-func (w *Watch) VerifyOwn(ctx context.Context) error {
+// CheckOwnReceipt judges the latest receipt that this process has issued.
+func (w *Detector) CheckOwnReceipt(ctx context.Context) error {
 	own := w.latest.Load()
 	if own == nil {
 		return nil
@@ -168,20 +168,20 @@ func (w *Watch) VerifyOwn(ctx context.Context) error {
 }
 
 // Receipt returns a receipt that is at most about a second old.
-func (w *Watch) Receipt(ctx context.Context) (string, error) {
+func (w *Detector) Receipt(ctx context.Context) (string, error) {
 	old := w.latest.Load()
 	if old == nil {
 		return w.Refresh(ctx)
 	}
 	// Renewing readAt first lets only one of many concurrent requests read the store.
-	if time.Since(old.readAt) < staleAfter || !w.latest.CompareAndSwap(old, &issued{old.receipt, old.text, time.Now()}) {
+	if time.Since(old.readAt) < staleAfter || !w.latest.CompareAndSwap(old, &issuedReceipt{old.receipt, old.text, time.Now()}) {
 		return old.text, nil
 	}
 	return w.Refresh(ctx)
 }
 
 // Refresh returns a receipt for the current head, after judging the previous one.
-func (w *Watch) Refresh(ctx context.Context) (string, error) {
+func (w *Detector) Refresh(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
@@ -197,7 +197,7 @@ func (w *Watch) Refresh(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	next := &issued{receipt: receipt{timeline.Epoch, head}, readAt: time.Now()}
+	next := &issuedReceipt{receipt: receipt{timeline.Epoch, head}, readAt: time.Now()}
 	next.text = next.encode(w.Key)
 	if old != nil && old.text != next.text {
 		if _, err := w.verify(ctx, old.receipt, "replica"); err != nil {

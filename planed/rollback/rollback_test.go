@@ -28,7 +28,7 @@ type fakeStore struct {
 func logOf(letters string) (entries []wire.AuditEntry) {
 	head := audit.Genesis
 	for _, letter := range letters {
-		entries = append(entries, audit.Link(head, audit.Event{Action: string(letter)}))
+		entries = append(entries, audit.NextEntry(head, audit.Event{Action: string(letter)}))
 		head = audit.Head(entries[len(entries)-1])
 	}
 	return entries
@@ -52,7 +52,9 @@ func (s *fakeStore) NoteRollback(_ context.Context, e store.Evidence, _ time.Tim
 	return true, nil
 }
 
-func watchOf(s *fakeStore) *Watch { return &Watch{Store: s, Key: testKey, Log: hclog.NewNullLogger()} }
+func watchOf(s *fakeStore) *Detector {
+	return &Detector{Store: s, Key: testKey, Log: hclog.NewNullLogger()}
+}
 
 func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
 	issued, err := watchOf(&fakeStore{entries: logOf("abc"), epoch: 5}).Receipt(t.Context())
@@ -79,7 +81,7 @@ func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
 		"rolled back before a restore": {fakeStore{entries: logOf("a")}, issued, 1},
 	} {
 		for range 2 { // on two replicas
-			if err := watchOf(&c.store).Judge(t.Context(), c.receipt, "client"); err != nil {
+			if err := watchOf(&c.store).CheckReceipt(t.Context(), c.receipt, "client"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -95,7 +97,7 @@ func TestReplicaKeepsItsEvidenceThroughOutage(t *testing.T) {
 	issued, _ := w.Refresh(t.Context())
 
 	s.err = store.ErrStorage
-	if _, err := w.Refresh(t.Context()); err == nil || w.Judge(t.Context(), issued, "client") == nil {
+	if _, err := w.Refresh(t.Context()); err == nil || w.CheckReceipt(t.Context(), issued, "client") == nil {
 		t.Error("want errors while the store is down, so that witnesses keep their receipts")
 	}
 

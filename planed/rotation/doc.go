@@ -52,7 +52,7 @@
 //     value is erased from files only when all planes have done this. After a crash
 //     between two of these actions, the later ones are repeated. The value that the
 //     proof needs stays on disk until the proof is recorded.
-//   - A version number never stands for two values, not even after an abort. State.High
+//   - A version number never stands for two values, not even after an abort. State.HighestVersion
 //     only grows, and the state contains the digest of each accepted value.
 //
 // # Replicas
@@ -76,7 +76,7 @@
 //     file and records its digest.
 //   - In roll and prove, only rows change. Uses are counted in memory and written
 //     in groups, like check-in times, so a crash can lose the last few seconds of them. The time without
-//     uses (Quiet) therefore starts again when the store is opened. P(m), which determines whether a
+//     uses (UnusedSince) therefore starts again when the store is opened. P(m), which determines whether a
 //     machine blocks narrowing, is durable before each answer.
 //   - In narrow, the actions that were not finished are repeated, as described
 //     above. If the files were erased, but the end was not recorded, the state

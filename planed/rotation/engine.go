@@ -21,11 +21,11 @@ const ReplicaTTL = 30 * time.Second
 const (
 	reportInterval = 10 * time.Second
 	idleInterval   = reportInterval
-	passFor        = 30 * time.Second // timeout for one call to Engine.Pass
+	passTimeout    = 30 * time.Second // timeout for one call to Engine.RunPass
 )
 
-// Replica is one replica's report on its progress in a rotation.
-type Replica struct {
+// ReplicaReport is one replica's report on its progress in a rotation.
+type ReplicaReport struct {
 	ID       string    `json:"ID"`
 	Kind     string    `json:"Kind"`
 	Versions []int64   `json:"Versions"` // accepted versions
@@ -38,41 +38,41 @@ type Replica struct {
 
 // Tally counts machines by the version that they presented last.
 type Tally struct {
-	All    int
-	Moved  int // machines that presented the target version
-	Left   int // machines that presented another version and are excluded with --leave
-	Behind int // machines that presented another version and are not excluded
-	Uses   int64
-	Last   time.Time // last use of the retiring version by a machine that is not excluded
+	Total        int
+	Moved        int // machines that presented the target version
+	Excluded     int // machines that presented another version and are excluded with --leave
+	Behind       int // machines that presented another version and are not excluded
+	RetiringUses int64
+	LastUseAt    time.Time // last use of the retiring version by a machine that is not excluded
 }
 
-// Caller counts the requests to one API path in which an unidentified client used the retiring value.
-type Caller struct {
-	Path string
-	Uses int64 // number of uses of the retiring value
-	Last time.Time
+// PathUsage counts the requests to one API path in which an unidentified client used the retiring value.
+type PathUsage struct {
+	Path      string
+	Uses      int64 // number of uses of the retiring value
+	LastUseAt time.Time
 }
 
 // Store is what an engine needs from the store.
 type Store interface {
 	RotationState(ctx context.Context, kind string) (State, error)
-	// Steer calls f to change the state, and stores the new state and f's audit events in one transaction.
+	// UpdateRotation calls f to change the state, and stores the new state and f's audit events in one transaction.
 	// If session is not zero, that login session must still be valid in the transaction. If f returns an
 	// error, nothing changes.
-	Steer(ctx context.Context, kind string, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error)
-	// Tally counts the machines by the version that they presented last, and finds
+	UpdateRotation(ctx context.Context, kind string, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error)
+	// TallyMachines counts the machines by the version that they presented last, and finds
 	// the last use of the retiring version. The callback "moved" reports whether a version is equivalent
 	// to the target, and "leave" lists the machines that are excluded with --leave.
-	Tally(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
-	// Callers returns the uses of the retiring version by unknown callers, grouped by path.
-	Callers(ctx context.Context, kind string) ([]Caller, error)
-	// Behind returns the sorted IDs of up to "limit" machines that are not on the target version yet. The
-	// callback "moved" works as in Tally.
-	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
-	Report(ctx context.Context, r Replica) error
-	Replicas(ctx context.Context, kind string, since time.Time) ([]Replica, error)
-	// Since returns when the store began tracking uses of the retiring version. Earlier uses are unknown.
-	Since() time.Time
+	TallyMachines(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
+	// UsageByPath returns the uses of the retiring version by unknown callers, grouped by path.
+	UsageByPath(ctx context.Context, kind string) ([]PathUsage, error)
+	// MachinesBehind returns the sorted IDs of up to "limit" machines that are not on the target version yet. The
+	// callback "moved" works as in TallyMachines.
+	MachinesBehind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
+	SaveReplicaReport(ctx context.Context, r ReplicaReport) error
+	ReplicaReports(ctx context.Context, kind string, since time.Time) ([]ReplicaReport, error)
+	// UsesTrackedSince returns when the store began tracking uses of the retiring version. Earlier uses are unknown.
+	UsesTrackedSince() time.Time
 }
 
 // SharedSetting manages this replica's local copy of the value being rotated: the gate token, the URL or the trust
@@ -80,58 +80,58 @@ type Store interface {
 type SharedSetting interface {
 	// Load reads the local values without activating them. Calling the returned "hold" function makes them
 	// available to the next Apply.
-	Load() (primary Holding, secondary *Holding, hold func(), err error)
-	// Make returns the version and the digest of the new value. A gate token is created if it does not
+	Load() (primary VersionDigest, secondary *VersionDigest, hold func(), err error)
+	// PrepareVersion returns the version and the digest of the new value. A gate token is created if it does not
 	// exist yet; signed material must already exist.
-	Make(version int64) (Holding, error)
+	PrepareVersion(version int64) (VersionDigest, error)
 	// Apply activates the locally held values that the rotation state allows, and returns their versions.
 	Apply(State) (versions []int64)
-	// Prove returns an error unless the retired version is refused.
-	Prove(ctx context.Context, retired int64) error
-	// Erase deletes all locally stored versions except "keep".
-	Erase(keep int64) error
-	// Only reports whether the given version is the only one stored locally.
-	Only(version int64) bool
+	// VerifyRefused returns an error unless the retired version is refused.
+	VerifyRefused(ctx context.Context, retired int64) error
+	// EraseAllExcept deletes all locally stored versions except "keep".
+	EraseAllExcept(keep int64) error
+	// HoldsOnly reports whether the given version is the only one stored locally.
+	HoldsOnly(version int64) bool
 }
 
 // Engine drives the rotation of one kind of material on this replica, following the State in the store.
 type Engine struct {
-	Kind      string
-	Store     Store
-	Material  SharedSetting
-	Replica   string               // this replica's ID
-	Flat      func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check-in interval
-	PassDelay time.Duration        // delay between calls to Pass while a rotation is running
-	Log       hclog.Logger
-	Now       func() time.Time
+	Kind        string
+	Store       Store
+	Material    SharedSetting
+	ReplicaID   string               // this replica's ID
+	QuietPeriod func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check-in interval
+	PassDelay   time.Duration        // delay between calls to RunPass while a rotation is running
+	Log         hclog.Logger
+	Now         func() time.Time
 
 	kick chan struct{}
 
-	pass     lock      // held while the Material is in use
-	proved   time.Time // start time of the last rotation for which Material.Prove succeeded
-	turned   bool      // value of Run.Back when Material.Prove last succeeded
-	reported time.Time
+	passLock       chanMutex // held while the Material is in use
+	provedRunStart time.Time // start time of the last rotation for which Material.Prove succeeded
+	provedRollback bool      // value of Run.RollingBack when Material.Prove last succeeded
+	lastReportAt   time.Time
 
-	mu       sync.Mutex
-	problem  string
-	applied  position
-	accepted []int64
-	waiting  string
+	mu               sync.Mutex
+	lastErrText      string
+	appliedPosition  position
+	acceptedVersions []int64
+	waitingFor       string
 }
 
 // Init prepares the engine. It must be called first.
 func (e *Engine) Init() {
 	e.kick = make(chan struct{}, 1)
-	e.pass = make(lock, 1)
+	e.passLock = make(chanMutex, 1)
 }
 
-// lock is a mutex whose holder can wait for the store. A simulated clock stands still while anyone waits for a sync.Mutex.
-type lock chan struct{}
+// chanMutex is a mutex whose holder can wait for the store. A simulated clock stands still while anyone waits for a sync.Mutex.
+type chanMutex chan struct{}
 
-func (l lock) Lock()   { l <- struct{}{} }
-func (l lock) Unlock() { <-l }
+func (l chanMutex) Lock()   { l <- struct{}{} }
+func (l chanMutex) Unlock() { <-l }
 
-// Kick wakes up Run, so that it calls Pass immediately.
+// Kick wakes up Run, so that it calls RunPass immediately.
 func (e *Engine) Kick() {
 	select {
 	case e.kick <- struct{}{}:
@@ -142,10 +142,10 @@ func (e *Engine) Kick() {
 // Reload rereads the material from local files and updates the rotation state to match. If it returns an error,
 // nothing changes.
 func (e *Engine) Reload(ctx context.Context) error {
-	e.pass.Lock()
-	defer e.pass.Unlock()
+	e.passLock.Lock()
+	defer e.passLock.Unlock()
 	for {
-		if err := e.reload(ctx); !errors.Is(err, errMoved) {
+		if err := e.reload(ctx); !errors.Is(err, errStateChanged) {
 			return err
 		}
 	}
@@ -162,9 +162,9 @@ func (e *Engine) reload(ctx context.Context) error {
 		return err
 	}
 
-	s, err := e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
+	s, err := e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
 		if s.position() != before.position() {
-			return nil, errMoved
+			return nil, errStateChanged
 		}
 		events, err := s.Adopt(primary, secondary, e.Now())
 		s.reconcileUndone()
@@ -184,16 +184,16 @@ func (e *Engine) reload(ctx context.Context) error {
 	}
 
 	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
-	e.reported = time.Time{}
+	e.lastReportAt = time.Time{}
 	e.Kick()
 	return nil
 }
 
-// Run calls Pass repeatedly until the context ends.
+// Run calls RunPass repeatedly until the context ends.
 func (e *Engine) Run(ctx context.Context) {
 	for {
 		began := time.Now()
-		running := e.Pass(ctx)
+		running := e.RunPass(ctx)
 		wait := idleInterval
 		if running {
 			wait = max(e.PassDelay, min(4*time.Since(began), reportInterval)) // back off after a slow pass, to limit load on the store
@@ -210,58 +210,58 @@ func (e *Engine) Run(ctx context.Context) {
 	}
 }
 
-// Pass advances the rotation as far as it currently can. It reports whether a rotation is still running.
-func (e *Engine) Pass(ctx context.Context) (running bool) {
-	e.pass.Lock()
-	defer e.pass.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, passFor)
+// RunPass advances the rotation as far as it currently can. It reports whether a rotation is still running.
+func (e *Engine) RunPass(ctx context.Context) (running bool) {
+	e.passLock.Lock()
+	defer e.passLock.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	for {
-		s, moved, err := e.once(ctx)
-		e.said(err)
+		s, moved, err := e.advanceOnce(ctx)
+		e.recordPassResult(err)
 		if !moved || err != nil {
 			return s.Running()
 		}
 	}
 }
 
-func (e *Engine) said(err error) {
+func (e *Engine) recordPassResult(err error) {
 	message := ""
 	if err != nil {
 		message = err.Error()
 	}
 	e.mu.Lock()
-	same := e.problem == message
-	e.problem = message
+	same := e.lastErrText == message
+	e.lastErrText = message
 	e.mu.Unlock()
 	if err != nil && !same {
 		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.Kind, "error", message)
 	}
 }
 
-// Problem returns the error message from the last call to Pass, or "" if that call succeeded.
+// Problem returns the error message from the last call to RunPass, or "" if that call succeeded.
 func (e *Engine) Problem() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.problem
+	return e.lastErrText
 }
 
-func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
+func (e *Engine) advanceOnce(ctx context.Context) (s State, moved bool, err error) {
 	if s, err = e.Store.RotationState(ctx, e.Kind); err != nil {
 		return s, false, err
 	}
 
 	if s.needsRedo() {
-		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.redo(e.Now()) })
+		s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.replaceRevivedToken(e.Now()) })
 		return s, err == nil, err
 	}
 
 	if s.Running() && s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
-		h, err := e.Material.Make(s.Run.To)
+		h, err := e.Material.PrepareVersion(s.Run.To)
 		if err != nil {
 			return s, false, err
 		}
-		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.Made(h) })
+		s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.RecordNewValue(h) })
 		return s, err == nil, err
 	}
 
@@ -270,37 +270,37 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 		return s, false, err
 	}
 	if !s.Running() {
-		return s, false, e.report(ctx, s, versions)
+		return s, false, e.publishReport(ctx, s, versions)
 	}
 
 	if s.Run.Step == wire.StepNarrow {
-		if err := e.narrow(ctx, s); err != nil {
+		if err := e.retireOldValue(ctx, s); err != nil {
 			return s, false, err
 		}
 	}
 
-	if err := e.report(ctx, s, versions); err != nil {
+	if err := e.publishReport(ctx, s, versions); err != nil {
 		return s, false, err
 	}
-	e.pass.Unlock() // counting a large fleet is slow, and CatchUp must not wait for it
-	defer e.pass.Lock()
+	e.passLock.Unlock() // counting a large fleet is slow, and CatchUp must not wait for it
+	defer e.passLock.Lock()
 
-	f, err := e.facts(ctx, s)
+	f, err := e.collectFacts(ctx, s)
 	if err != nil {
 		return s, false, err
 	}
 
 	e.mu.Lock()
-	e.waiting = s.WaitsFor(f, e.Now())
+	e.waitingFor = s.WaitsFor(f, e.Now())
 	e.mu.Unlock()
 
-	step, back, proved := s.Run.Step, s.Run.Back, s.Run.ProvedAt
+	step, back, proved := s.Run.Step, s.Run.RollingBack, s.Run.ProvedAt
 	run := s.Run // copied, because after a timeout the callback may still run while s is overwritten
-	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
+	s, err = e.Store.UpdateRotation(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
 		sameRun := now.Running() && now.Run.StartedAt.Equal(run.StartedAt)
-		if !sameRun || now.Run.Step != step || now.Run.Back != back ||
-			!slices.Equal(now.Run.Leave, run.Leave) {
+		if !sameRun || now.Run.Step != step || now.Run.RollingBack != back ||
+			!slices.Equal(now.Run.Excluded, run.Excluded) {
 			return nil, nil
 		}
 		ev, _ := now.Advance(f, e.Now())
@@ -310,83 +310,83 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 		return s, false, err
 	}
 
-	moved = !s.Running() || s.Run.Step != step || s.Run.Back != back || !s.Run.ProvedAt.Equal(proved)
+	moved = !s.Running() || s.Run.Step != step || s.Run.RollingBack != back || !s.Run.ProvedAt.Equal(proved)
 	if moved {
-		e.Log.Info("rotation", "kind", e.Kind, "step", s.Run.Step, "back", s.Run.Back, "from", s.Run.From, "to", s.Run.To, "ended", s.Run.Outcome)
+		e.Log.Info("rotation", "kind", e.Kind, "step", s.Run.Step, "back", s.Run.RollingBack, "from", s.Run.From, "to", s.Run.To, "ended", s.Run.Outcome)
 	}
 
 	return s, moved, nil
 }
 
-// narrow performs this replica's part of the final rotation step. It verifies that the retired value is
+// retireOldValue performs this replica's part of the final rotation step. It verifies that the retired value is
 // rejected, and erases that value once all replicas have verified the same. Apply must already have run.
-func (e *Engine) narrow(ctx context.Context, s State) error {
+func (e *Engine) retireOldValue(ctx context.Context, s State) error {
 	if !e.hasProved(s) {
-		if err := e.Material.Prove(ctx, s.Retiring()); err != nil {
-			return fmt.Errorf("cannot verify that retired version %d is rejected: %w", s.Retiring(), err)
+		if err := e.Material.VerifyRefused(ctx, s.RetiringVersion()); err != nil {
+			return fmt.Errorf("cannot verify that retired version %d is rejected: %w", s.RetiringVersion(), err)
 		}
-		e.proved, e.turned = s.Run.StartedAt, s.Run.Back
+		e.provedRunStart, e.provedRollback = s.Run.StartedAt, s.Run.RollingBack
 	}
 
 	if s.Run.ProvedAt.IsZero() {
 		return nil // keep the retired value until every replica has proved that it is refused
 	}
-	if e.Material.Only(s.Target()) {
+	if e.Material.HoldsOnly(s.TargetVersion()) {
 		return nil
 	}
 
-	return e.Material.Erase(s.Target())
+	return e.Material.EraseAllExcept(s.TargetVersion())
 }
 
 func (e *Engine) hasProved(s State) bool {
-	return e.proved.Equal(s.Run.StartedAt) && !e.proved.IsZero() && e.turned == s.Run.Back
+	return e.provedRunStart.Equal(s.Run.StartedAt) && !e.provedRunStart.IsZero() && e.provedRollback == s.Run.RollingBack
 }
 
-func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
+func (e *Engine) publishReport(ctx context.Context, s State, versions []int64) error {
 	now := e.Now()
-	if !s.Running() && now.Sub(e.reported) < reportInterval {
+	if !s.Running() && now.Sub(e.lastReportAt) < reportInterval {
 		return nil
 	}
 
-	r := Replica{ID: e.Replica, Kind: e.Kind, Versions: versions, At: now}
+	r := ReplicaReport{ID: e.ReplicaID, Kind: e.Kind, Versions: versions, At: now}
 	if s.Running() {
 		r.Run, r.Step = s.Run.StartedAt, s.Run.Step
 		r.Proved = s.Run.Step == wire.StepNarrow && e.hasProved(s)
-		r.Erased = s.Run.Step == wire.StepNarrow && e.Material.Only(s.Target())
+		r.Erased = s.Run.Step == wire.StepNarrow && e.Material.HoldsOnly(s.TargetVersion())
 	}
 
-	e.reported = now
-	return e.Store.Report(ctx, r)
+	e.lastReportAt = now
+	return e.Store.SaveReplicaReport(ctx, r)
 }
 
-// facts collects the inputs for State.Advance.
-func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
-	f := Facts{Since: e.Store.Since(), Flat: e.Flat()}
-	replicas, err := e.Store.Replicas(ctx, e.Kind, e.Now().Add(-ReplicaTTL))
+// collectFacts collects the inputs for State.Advance.
+func (e *Engine) collectFacts(ctx context.Context, s State) (Facts, error) {
+	f := Facts{TrackedSince: e.Store.UsesTrackedSince(), QuietPeriod: e.QuietPeriod()}
+	replicas, err := e.Store.ReplicaReports(ctx, e.Kind, e.Now().Add(-ReplicaTTL))
 	if err != nil {
 		return f, err
 	}
 
 	f.RecordReplicas(s.Run, replicas)
-	t, err := e.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
+	t, err := e.Store.TallyMachines(ctx, e.Kind, s.HasTargetValue, s.Excluded())
 	if err != nil {
 		return f, err
 	}
 
-	f.Behind, f.Last = t.Behind, t.Last
-	callers, err := e.Store.Callers(ctx, e.Kind)
+	f.MachinesBehind, f.LastUseAt = t.Behind, t.LastUseAt
+	callers, err := e.Store.UsageByPath(ctx, e.Kind)
 	if err != nil {
 		return f, err
 	}
 
 	for _, c := range callers {
-		if !s.Left(c.Path) && c.Last.After(f.Last) {
-			f.Last = c.Last
+		if !s.IsExcluded(c.Path) && c.LastUseAt.After(f.LastUseAt) {
+			f.LastUseAt = c.LastUseAt
 		}
 	}
 
-	if s.Run.Drill && !s.Run.Back {
-		if f.Missed, err = e.missed(ctx, s); err != nil {
+	if s.Run.Drill && !s.Run.RollingBack {
+		if f.Stragglers, err = e.findStragglers(ctx, s); err != nil {
 			return f, err
 		}
 	}
@@ -394,21 +394,21 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	return f, nil
 }
 
-// missed returns the machines that are not on the target version yet, and the paths at which unknown
+// findStragglers returns the machines that are not on the target version yet, and the paths at which unknown
 // callers recently used the retiring value.
-func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
-	names, err := e.Store.Behind(ctx, e.Kind, s.Moved, MaxNamed)
+func (e *Engine) findStragglers(ctx context.Context, s State) ([]string, error) {
+	names, err := e.Store.MachinesBehind(ctx, e.Kind, s.HasTargetValue, MaxListed)
 	if err != nil {
 		return nil, err
 	}
 
-	callers, err := e.Store.Callers(ctx, e.Kind)
+	callers, err := e.Store.UsageByPath(ctx, e.Kind)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, c := range callers {
-		if len(names) < MaxNamed && e.Now().Sub(c.Last) <= e.Flat() {
+		if len(names) < MaxListed && e.Now().Sub(c.LastUseAt) <= e.QuietPeriod() {
 			names = append(names, c.Path)
 		}
 	}
@@ -416,9 +416,9 @@ func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 	return names, nil
 }
 
-// Steer applies f to the stored rotation state, and wakes the engine to act on the change.
-func (e *Engine) Steer(ctx context.Context, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
-	s, err := e.Store.Steer(ctx, e.Kind, session, f)
+// UpdateState applies f to the stored rotation state, and wakes the engine to act on the change.
+func (e *Engine) UpdateState(ctx context.Context, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
+	s, err := e.Store.UpdateRotation(ctx, e.Kind, session, f)
 	e.Kick()
 	return s, err
 }

@@ -17,14 +17,14 @@ import (
 type shared struct {
 	state    State
 	tally    Tally
-	callers  []Caller
-	replicas map[string]Replica
+	callers  []PathUsage
+	replicas map[string]ReplicaReport
 	since    time.Time
 }
 
 func (s *shared) RotationState(context.Context, string) (State, error) { return s.state.Clone(), nil }
 
-func (s *shared) Steer(_ context.Context, _ string, _ secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
+func (s *shared) UpdateRotation(_ context.Context, _ string, _ secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
 	c := s.state.Clone()
 	if _, err := f(&c); err != nil {
 		return State{}, err
@@ -33,21 +33,21 @@ func (s *shared) Steer(_ context.Context, _ string, _ secret.Digest, f func(*Sta
 	return c.Clone(), nil
 }
 
-func (s *shared) Tally(context.Context, string, func(int64) bool, []string) (Tally, error) {
+func (s *shared) TallyMachines(context.Context, string, func(int64) bool, []string) (Tally, error) {
 	return s.tally, nil
 }
-func (s *shared) Callers(context.Context, string) ([]Caller, error) { return s.callers, nil }
-func (s *shared) Since() time.Time                                  { return s.since }
-func (s *shared) Behind(context.Context, string, func(int64) bool, int) ([]string, error) {
+func (s *shared) UsageByPath(context.Context, string) ([]PathUsage, error) { return s.callers, nil }
+func (s *shared) UsesTrackedSince() time.Time                              { return s.since }
+func (s *shared) MachinesBehind(context.Context, string, func(int64) bool, int) ([]string, error) {
 	return []string{"m_a"}, nil
 }
 
-func (s *shared) Report(_ context.Context, r Replica) error {
+func (s *shared) SaveReplicaReport(_ context.Context, r ReplicaReport) error {
 	s.replicas[r.ID] = r
 	return nil
 }
 
-func (s *shared) Replicas(_ context.Context, _ string, since time.Time) (out []Replica, err error) {
+func (s *shared) ReplicaReports(_ context.Context, _ string, since time.Time) (out []ReplicaReport, err error) {
 	for _, r := range s.replicas {
 		if !r.At.Before(since) {
 			out = append(out, r)
@@ -58,28 +58,28 @@ func (s *shared) Replicas(_ context.Context, _ string, since time.Time) (out []R
 
 // held simulates the values on the host of one plane.
 type held struct {
-	all      []Holding
+	all      []VersionDigest
 	accepts  []int64
-	makes    *Holding // the value that Make creates; if nil, Make fails
+	makes    *VersionDigest // the value that PrepareVersion creates; if nil, it fails
 	proves   error
 	erasures int
 }
 
-func (h *held) Load() (Holding, *Holding, func(), error) {
+func (h *held) Load() (VersionDigest, *VersionDigest, func(), error) {
 	if len(h.all) > 1 {
 		return h.all[0], &h.all[1], func() {}, nil
 	}
 	return h.all[0], nil, func() {}, nil
 }
 
-func (h *held) Make(version int64) (Holding, error) {
+func (h *held) PrepareVersion(version int64) (VersionDigest, error) {
 	for _, x := range h.all {
 		if x.Version == version {
 			return x, nil
 		}
 	}
 	if h.makes == nil {
-		return Holding{}, errors.New("read-only file system")
+		return VersionDigest{}, errors.New("read-only file system")
 	}
 	h.all = append(h.all, *h.makes)
 	return *h.makes, nil
@@ -95,30 +95,30 @@ func (h *held) Apply(s State) []int64 {
 	return h.accepts
 }
 
-func (h *held) Prove(context.Context, int64) error { return h.proves }
+func (h *held) VerifyRefused(context.Context, int64) error { return h.proves }
 
-func (h *held) Erase(keep int64) error {
+func (h *held) EraseAllExcept(keep int64) error {
 	h.erasures++
 	for _, x := range h.all {
 		if x.Version == keep {
-			h.all = []Holding{x}
+			h.all = []VersionDigest{x}
 		}
 	}
 	return nil
 }
 
-func (h *held) Only(v int64) bool { return len(h.all) == 1 && h.all[0].Version == v }
+func (h *held) HoldsOnly(v int64) bool { return len(h.all) == 1 && h.all[0].Version == v }
 
 func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engine {
 	t.Helper()
 	e := &Engine{
-		Kind:     wire.MaterialGate,
-		Store:    st,
-		Material: h,
-		Replica:  id,
-		Flat:     func() time.Duration { return flat },
-		Log:      hclog.NewNullLogger(),
-		Now:      func() time.Time { return *now },
+		Kind:        wire.MaterialGate,
+		Store:       st,
+		Material:    h,
+		ReplicaID:   id,
+		QuietPeriod: func() time.Duration { return flat },
+		Log:         hclog.NewNullLogger(),
+		Now:         func() time.Time { return *now },
 	}
 
 	e.Init()
@@ -133,17 +133,17 @@ func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engi
 // it. A plane that has not reported recently is ignored.
 func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	now := t0
-	st := &shared{replicas: map[string]Replica{}, since: t0.Add(-time.Hour)}
-	a, b := &held{all: []Holding{one}, makes: &two}, &held{all: []Holding{one}}
+	st := &shared{replicas: map[string]ReplicaReport{}, since: t0.Add(-time.Hour)}
+	a, b := &held{all: []VersionDigest{one}, makes: &two}, &held{all: []VersionDigest{one}}
 	ea, eb := replica(t, st, "a", a, &now), replica(t, st, "b", b, &now)
 	both := func() {
-		eb.Pass(t.Context())
-		ea.Pass(t.Context())
-		eb.Pass(t.Context())
+		eb.RunPass(t.Context())
+		ea.RunPass(t.Context())
+		eb.RunPass(t.Context())
 	}
 
 	both()
-	if _, err := ea.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) }); err != nil {
+	if _, err := ea.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(StartRequest{By: "person:dana"}, now) }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -157,13 +157,13 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 
-	st.tally = Tally{All: 1, Behind: 1}
+	st.tally = Tally{Total: 1, Behind: 1}
 	both()
 	if st.state.Run.Step != wire.StepRoll {
 		t.Fatalf("st.state.Run = %+v, want st.state.Run.Step = wire.StepRoll", st.state.Run)
 	}
 
-	st.tally = Tally{All: 1, Moved: 1}
+	st.tally = Tally{Total: 1, Moved: 1}
 	both()
 	b.proves = errors.New("version 1 is still accepted")
 	for range 8 { // both planes keep reporting
@@ -178,15 +178,15 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	b.proves = nil
 	both()
 	both()
-	if st.state.Running() || st.state.Version != 2 || !a.Only(2) || !b.Only(2) {
+	if st.state.Running() || st.state.Version != 2 || !a.HoldsOnly(2) || !b.HoldsOnly(2) {
 		t.Fatalf("rotation: got st.state.Run %+v, %+v, %+v; want it finished, with only version 2 on both replicas", st.state.Run, a, b)
 	}
 
 	// A plane that no longer runs does not block the next rotation.
 	now = now.Add(time.Hour)
 	a.makes = &three
-	ea.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) })
-	if ea.Pass(t.Context()); st.state.Run.Step == wire.StepWiden {
+	ea.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(StartRequest{By: "person:dana"}, now) })
+	if ea.RunPass(t.Context()); st.state.Run.Step == wire.StepWiden {
 		t.Fatalf("got st.state.Run %+v, %q; want st.state.Run.Step other than wire.StepWiden", st.state.Run, ea.Problem())
 	}
 }
@@ -195,34 +195,34 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 // writing works.
 func TestRotationContinuesWhenValueCanBeWritten(t *testing.T) { // R26
 	now := t0
-	st := &shared{replicas: map[string]Replica{}, since: t0}
-	h := &held{all: []Holding{one}}
+	st := &shared{replicas: map[string]ReplicaReport{}, since: t0}
+	h := &held{all: []VersionDigest{one}}
 	e := replica(t, st, "a", h, &now)
-	e.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) })
-	if !e.Pass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.Problem() == "" || len(h.accepts) != 1 {
+	e.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(StartRequest{By: "person:dana"}, now) })
+	if !e.RunPass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.Problem() == "" || len(h.accepts) != 1 {
 		t.Fatalf("rotation: got st.state.Run %+v, %q; want it held at the widen step with a problem", st.state.Run, e.Problem())
 	}
 
 	h.makes = &two
-	if e.Pass(t.Context()); st.state.Run.Step == wire.StepWiden || e.Problem() != "" {
+	if e.RunPass(t.Context()); st.state.Run.Step == wire.StepWiden || e.Problem() != "" {
 		t.Fatalf("rotation: got st.state.Run %+v, %q; want it past the widen step without a problem", st.state.Run, e.Problem())
 	}
 }
 
 func TestDrillReportsUnknownCallers(t *testing.T) { // R26
 	now := t0
-	st := &shared{replicas: map[string]Replica{}, since: t0}
-	e := replica(t, st, "a", &held{all: []Holding{one}, makes: &two}, &now)
-	e.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) {
-		return s.Start(Begin{By: "token:cron", Drill: true, Duration: time.Minute}, now)
+	st := &shared{replicas: map[string]ReplicaReport{}, since: t0}
+	e := replica(t, st, "a", &held{all: []VersionDigest{one}, makes: &two}, &now)
+	e.UpdateState(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) {
+		return s.Start(StartRequest{By: "token:cron", Drill: true, Duration: time.Minute}, now)
 	})
 
-	st.tally = Tally{All: 1, Behind: 1}
-	e.Pass(t.Context())
+	st.tally = Tally{Total: 1, Behind: 1}
+	e.RunPass(t.Context())
 	now = now.Add(time.Minute)
-	st.callers = []Caller{{Path: wire.PathEnroll, Uses: 1, Last: now.Add(-time.Second)}, {Path: wire.PathCheckIn, Uses: 1, Last: now.Add(-time.Hour)}}
-	e.Pass(t.Context())
-	if r := st.state.Run; !r.Back || len(r.Missed) != 2 || r.Missed[0] != "m_a" || r.Missed[1] != wire.PathEnroll {
+	st.callers = []PathUsage{{Path: wire.PathEnroll, Uses: 1, LastUseAt: now.Add(-time.Second)}, {Path: wire.PathCheckIn, Uses: 1, LastUseAt: now.Add(-time.Hour)}}
+	e.RunPass(t.Context())
+	if r := st.state.Run; !r.RollingBack || len(r.Stragglers) != 2 || r.Stragglers[0] != "m_a" || r.Stragglers[1] != wire.PathEnroll {
 		t.Fatalf("drill: got %+v, want a rollback that names m_a and the enrollment route", r)
 	}
 }

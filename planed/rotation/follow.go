@@ -17,37 +17,37 @@ type Follower interface {
 	Follow(context.Context, State) error
 }
 
-// Kept returns the values that each replica must keep on disk, with the primary value first.
-func (s *State) Kept() []Holding {
-	kept := []Holding{{s.Version, s.Digest}, {s.Second, s.SecondDigest}}
+// ValuesToKeep returns the values that each replica must keep on disk, with the primary value first.
+func (s *State) ValuesToKeep() []VersionDigest {
+	kept := []VersionDigest{{s.Version, s.Digest}, {s.SecondaryVersion, s.SecondaryDigest}}
 	if s.Running() {
-		kept = []Holding{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
+		kept = []VersionDigest{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
 	}
-	return slices.DeleteFunc(kept, func(h Holding) bool {
-		return h.Digest.IsZero() || (s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.Target())
+	return slices.DeleteFunc(kept, func(h VersionDigest) bool {
+		return h.Digest.IsZero() || (s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.TargetVersion())
 	})
 }
 
 // position is the subset of State that determines which values a replica stores, accepts and distributes.
 type position struct {
-	version, second, high int64
-	step                  string
-	to                    secret.Digest
-	back, proved          bool
+	version, secondaryVersion, highestVersion int64
+	step                                      string
+	toDigest                                  secret.Digest
+	isRollback, proved                        bool
 }
 
 func (s *State) position() position {
-	p := position{version: s.Version, second: s.Second, high: s.High}
+	p := position{version: s.Version, secondaryVersion: s.SecondaryVersion, highestVersion: s.HighestVersion}
 	if r := s.Run; s.Running() {
-		p.step, p.to, p.back, p.proved = r.Step, r.ToDigest, r.Back, !r.ProvedAt.IsZero()
+		p.step, p.toDigest, p.isRollback, p.proved = r.Step, r.ToDigest, r.RollingBack, !r.ProvedAt.IsZero()
 	}
 	return p
 }
 
-// errMoved means that another replica changed the state while this one read its files.
-var errMoved = errors.New("another replica changed the state of the rotation")
+// errStateChanged means that another replica changed the state while this one read its files.
+var errStateChanged = errors.New("another replica changed the state of the rotation")
 
-// apply makes this replica accept the versions that s allows, and returns them. The caller holds e.pass.
+// apply makes this replica accept the versions that s allows, and returns them. The caller holds e.passLock.
 func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err error) {
 	if f, ok := e.Material.(Follower); ok {
 		if err := f.Follow(ctx, s); err != nil {
@@ -59,11 +59,11 @@ func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err erro
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.applied != s.position() {
-		e.waiting, e.reported = "", time.Time{}
+	if e.appliedPosition != s.position() {
+		e.waitingFor, e.lastReportAt = "", time.Time{}
 	}
 
-	e.applied, e.accepted = s.position(), versions
+	e.appliedPosition, e.acceptedVersions = s.position(), versions
 	return versions, nil
 }
 
@@ -71,17 +71,17 @@ func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err erro
 func (e *Engine) CatchUp(ctx context.Context) error {
 	s, err := e.Store.RotationState(ctx, e.Kind)
 	e.mu.Lock()
-	current := e.applied == s.position()
+	current := e.appliedPosition == s.position()
 	e.mu.Unlock()
 	if err != nil || current {
 		return err
 	}
 
-	e.pass.Lock()
-	defer e.pass.Unlock()
+	e.passLock.Lock()
+	defer e.passLock.Unlock()
 	defer e.Kick()
 
-	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // reread, because Pass may have applied a newer state
+	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // reread, because RunPass may have applied a newer state
 		_, err = e.apply(ctx, s)
 	}
 
@@ -92,19 +92,19 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 func (e *Engine) Progress() (accepted []int64, waiting string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.accepted, e.waiting
+	return e.acceptedVersions, e.waitingFor
 }
 
 // Withdraw tells the other replicas not to wait for this one. Call it after Run has returned.
 func (e *Engine) Withdraw(ctx context.Context) error {
-	return e.Store.Report(ctx, Replica{ID: e.Replica, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaTTL)})
+	return e.Store.SaveReplicaReport(ctx, ReplicaReport{ID: e.ReplicaID, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaTTL)})
 }
 
 // WaitsFor describes what is blocking the current rotation, as a phrase that follows "waiting for".
 func (s *State) WaitsFor(f Facts, now time.Time) string {
 	who := "every running plane"
-	if len(f.Late) > 0 {
-		who = "the replica " + strings.Join(f.Late, " and ")
+	if len(f.LateReplicas) > 0 {
+		who = "the replica " + strings.Join(f.LateReplicas, " and ")
 	}
 
 	switch step := s.Run.Step; {
@@ -112,29 +112,29 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 		return who + " to accept both versions"
 	case step == wire.StepNarrow:
 		return who + " to refuse and erase the old version"
-	case step == wire.StepRoll || f.Behind > 0:
+	case step == wire.StepRoll || f.MachinesBehind > 0:
 		return "machines to use the new version"
 	}
 
-	return "the old version to be unused for " + f.Flat.String() + "; it has been unused for " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
+	return "the old version to be unused for " + f.QuietPeriod.String() + "; it has been unused for " + max(0, now.Sub(s.UnusedSince(f))).Round(time.Second).String()
 }
 
-// RecordReplicas fills in Ready, Proved, Erased and Late from the reports of the live replicas.
-func (f *Facts) RecordReplicas(run *Run, replicas []Replica) {
-	f.Ready, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
+// RecordReplicas fills in ReplicasReady, Proved, Erased and LateReplicas from the reports of the live replicas.
+func (f *Facts) RecordReplicas(run *Run, replicas []ReplicaReport) {
+	f.ReplicasReady, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
 	for _, r := range replicas {
 		ready := slices.Contains(r.Versions, run.From) && slices.Contains(r.Versions, run.To)
 		narrows := r.Run.Equal(run.StartedAt) && r.Step == wire.StepNarrow
 		proved, erased := narrows && r.Proved, narrows && r.Erased
-		f.Ready, f.Proved, f.Erased = f.Ready && ready, f.Proved && proved, f.Erased && erased
+		f.ReplicasReady, f.Proved, f.Erased = f.ReplicasReady && ready, f.Proved && proved, f.Erased && erased
 		done := ready
 		if run.Step == wire.StepNarrow {
 			done = proved && (erased || run.ProvedAt.IsZero())
 		}
 		if !done && len(replicas) > 1 {
-			f.Late = append(f.Late, r.ID)
+			f.LateReplicas = append(f.LateReplicas, r.ID)
 		}
 	}
 
-	slices.Sort(f.Late)
+	slices.Sort(f.LateReplicas)
 }

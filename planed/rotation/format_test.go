@@ -8,5 +8,5 @@ import (
 
 // Replicas of all versions share this record.
 func TestFormatKeepsItsFields(t *testing.T) {
-	golden.Documents(t, map[string]any{"replica": Replica{}})
+	golden.Documents(t, map[string]any{"replica": ReplicaReport{}})
 }

@@ -11,9 +11,9 @@ import (
 
 var (
 	t0    = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	one   = Holding{1, secret.New("fg_").Digest()}
-	two   = Holding{2, secret.New("fg_").Digest()}
-	three = Holding{3, secret.New("fg_").Digest()}
+	one   = VersionDigest{1, secret.New("fg_").Digest()}
+	two   = VersionDigest{2, secret.New("fg_").Digest()}
+	three = VersionDigest{3, secret.New("fg_").Digest()}
 )
 
 const flat = time.Minute
@@ -32,20 +32,20 @@ func idle(t *testing.T) *State {
 func at(t *testing.T, step string, drill bool) *State {
 	t.Helper()
 	s := idle(t)
-	if _, err := s.Start(Begin{By: "person:dana", Drill: drill, Duration: time.Hour}, t0); err != nil {
+	if _, err := s.Start(StartRequest{By: "person:dana", Drill: drill, Duration: time.Hour}, t0); err != nil {
 		t.Fatal(err)
 	}
 	if step == wire.StepWiden {
 		return s
 	}
 
-	if err := s.Made(two); err != nil {
+	if err := s.RecordNewValue(two); err != nil {
 		t.Fatal(err)
 	}
 
 	for s.Run.Step != step {
-		if _, ok := s.Advance(Facts{Ready: true, Flat: flat}, t0.Add(2*flat)); !ok && s.Run.Step == wire.StepProve {
-			s.Advance(Facts{Flat: flat}, t0.Add(4*flat))
+		if _, ok := s.Advance(Facts{ReplicasReady: true, QuietPeriod: flat}, t0.Add(2*flat)); !ok && s.Run.Step == wire.StepProve {
+			s.Advance(Facts{QuietPeriod: flat}, t0.Add(4*flat))
 		}
 	}
 
@@ -88,8 +88,8 @@ func TestAcceptedVersionsInEachStep(t *testing.T) { // R26
 			s.Accepts(0, secret.Digest{}) || s.Accepts(1, secret.Digest{}) {
 			t.Errorf("%s: accepts what it must not", test.step)
 		}
-		if s.Target() != test.target || s.Retiring() != test.retiring {
-			t.Errorf("%s, back %v: target %d, retiring %d", test.step, test.back, s.Target(), s.Retiring())
+		if s.TargetVersion() != test.target || s.RetiringVersion() != test.retiring {
+			t.Errorf("%s, back %v: target %d, retiring %d", test.step, test.back, s.TargetVersion(), s.RetiringVersion())
 		}
 	}
 }
@@ -103,15 +103,15 @@ func TestAdvanceNarrowsOnlyWithoutStragglers(t *testing.T) { // R26
 		want  string
 	}{
 		"a plane does not accept both":  {wire.StepWiden, Facts{}, late, wire.StepWiden},
-		"a straggler":                   {wire.StepRoll, Facts{Behind: 1, Flat: flat}, late, wire.StepRoll},
-		"none":                          {wire.StepRoll, Facts{Flat: flat}, late, wire.StepProve},
-		"a straggler is back":           {wire.StepProve, Facts{Behind: 1, Flat: flat}, late, wire.StepRoll},
-		"used recently":                 {wire.StepProve, Facts{Flat: flat, Last: late.Add(-flat)}, late, wire.StepProve},
-		"not used for longer":           {wire.StepProve, Facts{Flat: flat, Last: late.Add(-flat - time.Second)}, late, wire.StepNarrow},
-		"the store was opened recently": {wire.StepProve, Facts{Flat: flat, Since: late.Add(-flat)}, late, wire.StepProve},
-		"the step has just begun":       {wire.StepProve, Facts{Flat: flat}, t0.Add(2 * flat), wire.StepProve},
+		"a straggler":                   {wire.StepRoll, Facts{MachinesBehind: 1, QuietPeriod: flat}, late, wire.StepRoll},
+		"none":                          {wire.StepRoll, Facts{QuietPeriod: flat}, late, wire.StepProve},
+		"a straggler is back":           {wire.StepProve, Facts{MachinesBehind: 1, QuietPeriod: flat}, late, wire.StepRoll},
+		"used recently":                 {wire.StepProve, Facts{QuietPeriod: flat, LastUseAt: late.Add(-flat)}, late, wire.StepProve},
+		"not used for longer":           {wire.StepProve, Facts{QuietPeriod: flat, LastUseAt: late.Add(-flat - time.Second)}, late, wire.StepNarrow},
+		"the store was opened recently": {wire.StepProve, Facts{QuietPeriod: flat, TrackedSince: late.Add(-flat)}, late, wire.StepProve},
+		"the step has just begun":       {wire.StepProve, Facts{QuietPeriod: flat}, t0.Add(2 * flat), wire.StepProve},
 		"not every plane has proved":    {wire.StepNarrow, Facts{Erased: true}, late, wire.StepNarrow},
-		"a straggler while narrowing":   {wire.StepNarrow, Facts{Behind: 1}, late, wire.StepNarrow},
+		"a straggler while narrowing":   {wire.StepNarrow, Facts{MachinesBehind: 1}, late, wire.StepNarrow},
 	} {
 		s := at(t, test.step, false)
 		s.Advance(test.facts, test.now)
@@ -134,7 +134,7 @@ func TestRotationEndsAfterProofAndErasure(t *testing.T) { // R26
 	if _, ok := s.Advance(Facts{Erased: true}, now); !ok || s.Running() || s.Run.Outcome != wire.RotationDone || s.Version != 2 || s.Digest != two.Digest {
 		t.Fatalf("Advance: got %+v, want a finished rotation at version 2", s)
 	}
-	if s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.Target() != 2 || s.Retiring() != 0 {
+	if s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.TargetVersion() != 2 || s.RetiringVersion() != 0 {
 		t.Fatalf("after the rotation: got %+v, want only version 2 accepted", s)
 	}
 }
@@ -142,17 +142,17 @@ func TestRotationEndsAfterProofAndErasure(t *testing.T) { // R26
 func TestSecondStartJoinsRotation(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, false)
 	before := *s.Run
-	if ev, err := s.Start(Begin{By: "person:mo"}, t0.Add(time.Second)); err != nil || len(ev) != 0 || s.Run.By != "person:dana" || s.Run.Step != before.Step {
+	if ev, err := s.Start(StartRequest{By: "person:mo"}, t0.Add(time.Second)); err != nil || len(ev) != 0 || s.Run.StartedBy != "person:dana" || s.Run.Step != before.Step {
 		t.Fatalf("Start: got %v, error %v, Run %v; want no events and dana's rotation unchanged", ev, err, s.Run)
 	}
 
-	if _, err := s.Start(Begin{By: "person:mo", Drill: true}, t0); !errors.Is(err, ErrRotation) {
+	if _, err := s.Start(StartRequest{By: "person:mo", Drill: true}, t0); !errors.Is(err, ErrRunning) {
 		t.Fatalf("Start: got %v, want ErrRotation", err)
 	}
-	if _, err := at(t, wire.StepRoll, true).Start(Begin{By: "person:mo"}, t0); !errors.Is(err, ErrDrill) {
+	if _, err := at(t, wire.StepRoll, true).Start(StartRequest{By: "person:mo"}, t0); !errors.Is(err, ErrDrillRunning) {
 		t.Fatalf("Start: got %v, want ErrDrill", err)
 	}
-	if _, err := (&State{}).Start(Begin{}, t0); !errors.Is(err, ErrNothing) {
+	if _, err := (&State{}).Start(StartRequest{}, t0); !errors.Is(err, ErrNoGateToken) {
 		t.Fatalf("Start: got %v, want ErrNothing", err)
 	}
 }
@@ -160,7 +160,7 @@ func TestSecondStartJoinsRotation(t *testing.T) { // R26
 func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 	for _, step := range []string{wire.StepRoll, wire.StepProve} {
 		s := at(t, step, false)
-		if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepRoll || !s.Run.Back {
+		if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepRoll || !s.Run.RollingBack {
 			t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want Run.Step = wire.StepRoll, Run.Back = true and no error`, err, s.Run)
 		}
 		if ev, err := s.Abort("person:mo", nil, t0); err != nil || len(ev) != 0 {
@@ -170,7 +170,7 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 
 	// No machine has the new value yet.
 	s := at(t, wire.StepWiden, false)
-	if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepNarrow || s.Target() != 1 || !s.Accepts(1, one.Digest) {
+	if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepNarrow || s.TargetVersion() != 1 || !s.Accepts(1, one.Digest) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want narrowing to version 1`, err, s.Run)
 	}
 
@@ -180,40 +180,40 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 	}
 
 	// The version number is never used again.
-	if s.Start(Begin{}, t0); s.Run.To != 3 {
+	if s.Start(StartRequest{}, t0); s.Run.To != 3 {
 		t.Fatalf("Run = %+v, want Run.To = 3", s.Run)
 	}
 	if _, err := at(t, wire.StepNarrow, false).Abort("person:dana", nil, t0); !errors.Is(err, ErrNarrowing) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNarrowing`, err)
 	}
-	if _, err := idle(t).Abort("person:dana", nil, t0); !errors.Is(err, ErrNone) {
+	if _, err := idle(t).Abort("person:dana", nil, t0); !errors.Is(err, ErrNotRunning) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNone`, err)
 	}
 }
 
 func TestDrillGoesBack(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, true)
-	s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(59*time.Minute))
-	if s.Run.Back {
+	s.Advance(Facts{MachinesBehind: 2, Stragglers: []string{"m_a", "m_b"}}, t0.Add(59*time.Minute))
+	if s.Run.RollingBack {
 		t.Fatal("too early")
 	}
 
-	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok ||
-		!s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
+	if ev, ok := s.Advance(Facts{MachinesBehind: 2, Stragglers: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok ||
+		!s.Run.RollingBack || len(s.Run.Stragglers) != 2 || s.TargetVersion() != 1 || ev[0].Detail["missed"] != "2" {
 		t.Fatalf("Advance: got %+v, want a rollback to version 1 with 2 callers missed", s.Run)
 	}
-	if !s.Moved(0) || !s.Moved(1) || s.Moved(2) {
+	if !s.HasTargetValue(0) || !s.HasTargetValue(1) || s.HasTargetValue(2) {
 		t.Error("only a machine with the drill's value may delay the way back")
 	}
 
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
-	if _, ok := s.Advance(Facts{Flat: flat}, t0.Add(10*flat)); !ok || !s.Run.Back || len(s.Run.Missed) != 0 {
+	if _, ok := s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat)); !ok || !s.Run.RollingBack || len(s.Run.Stragglers) != 0 {
 		t.Fatalf("Advance: got %+v, want ok = true, Run.Back = true and empty Run.Missed", s.Run)
 	}
 
-	s.Advance(Facts{Flat: flat}, t0.Add(10*flat))
-	s.Advance(Facts{Flat: flat}, t0.Add(20*flat))
+	s.Advance(Facts{QuietPeriod: flat}, t0.Add(10*flat))
+	s.Advance(Facts{QuietPeriod: flat}, t0.Add(20*flat))
 	s.Advance(Facts{Proved: true}, t0.Add(20*flat))
 	if s.Advance(Facts{Erased: true}, t0.Add(20*flat)); s.Run.Outcome != wire.RotationDrilled || s.Version != 1 || s.Accepts(2, two.Digest) {
 		t.Fatalf("after the drill: got %+v, want only version 1 accepted", s.Run)
@@ -222,33 +222,33 @@ func TestDrillGoesBack(t *testing.T) { // R26
 
 func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, false)
-	ev, err := s.Leave("person:dana", []string{"m_a", "m_a", "/v1/enroll"}, t0)
-	if err != nil || len(ev) != 2 || !s.Left("m_a") || !s.Left("/v1/enroll") || s.Left("m_b") {
+	ev, err := s.Exclude("person:dana", []string{"m_a", "m_a", "/v1/enroll"}, t0)
+	if err != nil || len(ev) != 2 || !s.IsExcluded("m_a") || !s.IsExcluded("/v1/enroll") || s.IsExcluded("m_b") {
 		t.Fatalf("Leave: got %v, error %v; want two events, with only m_a and /v1/enroll excluded", ev, err)
 	}
 
-	if ev, err := s.Leave("person:dana", []string{"m_a"}, t0); err != nil || len(ev) != 0 {
+	if ev, err := s.Exclude("person:dana", []string{"m_a"}, t0); err != nil || len(ev) != 0 {
 		t.Fatalf("Leave: got %v, error %v; want empty ev and no error", ev, err)
 	}
-	if _, err := s.Leave("person:dana", make([]string, 0), t0); err != nil {
+	if _, err := s.Exclude("person:dana", make([]string, 0), t0); err != nil {
 		t.Fatal(err)
 	}
 
-	many := make([]string, MaxNamed)
+	many := make([]string, MaxListed)
 	for i := range many {
-		many[i] = string(rune('a'+i%26)) + num(int64(i))
+		many[i] = string(rune('a'+i%26)) + formatInt(int64(i))
 	}
 
-	if _, err := s.Leave("person:dana", many, t0); !errors.Is(err, ErrTooMany) {
+	if _, err := s.Exclude("person:dana", many, t0); !errors.Is(err, ErrTooManyExcluded) {
 		t.Fatalf(`Leave("person:dana", many, t0): got %v, want ErrTooMany`, err)
 	}
 
 	s.Run.Step = wire.StepNarrow
-	if _, err := s.Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNarrowing) {
+	if _, err := s.Exclude("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNarrowing) {
 		t.Fatalf("Leave: got %v, want ErrNarrowing", err)
 	}
 
-	if _, err := idle(t).Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNone) {
+	if _, err := idle(t).Exclude("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNotRunning) {
 		t.Fatalf("Leave: got %v, want ErrNone", err)
 	}
 }
@@ -263,11 +263,11 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		return s
 	}
 
-	other := Holding{2, three.Digest}
+	other := VersionDigest{2, three.Digest}
 	for name, test := range map[string]struct {
 		s         *State
-		primary   Holding
-		secondary *Holding
+		primary   VersionDigest
+		secondary *VersionDigest
 		retired   bool
 		version   int64
 		running   bool
@@ -303,7 +303,7 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 // secondary file.
 func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 	s := idle(t)
-	by := func(primary Holding, secondary *Holding) {
+	by := func(primary VersionDigest, secondary *VersionDigest) {
 		t.Helper()
 		if _, err := s.Adopt(primary, secondary, t0); err != nil {
 			t.Fatal(err)
@@ -311,23 +311,23 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 	}
 
 	by(one, &two)
-	if !s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.Target() != 1 || s.Retiring() != 0 {
+	if !s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.TargetVersion() != 1 || s.RetiringVersion() != 0 {
 		t.Fatalf("state: got %+v, want both versions accepted, with 1 as the target", s)
 	}
 
 	by(two, &one)
-	if !s.Accepts(1, one.Digest) || s.Target() != 2 || s.Retiring() != 1 {
+	if !s.Accepts(1, one.Digest) || s.TargetVersion() != 2 || s.RetiringVersion() != 1 {
 		t.Fatalf("state: got %+v, want version 1 accepted but retiring, with 2 as the target", s)
 	}
 
 	// The engine can finish a manual rotation.
 	c := s.Clone()
-	if _, err := c.Start(Begin{}, t0); err != nil || c.Run.From != 1 || c.Run.To != 2 || c.Run.ToDigest != two.Digest {
+	if _, err := c.Start(StartRequest{}, t0); err != nil || c.Run.From != 1 || c.Run.To != 2 || c.Run.ToDigest != two.Digest {
 		t.Fatalf("Start: got Run %+v, error %v; want a rotation from 1 to the adopted version 2", c.Run, err)
 	}
 
 	by(two, nil)
-	if s.Accepts(1, one.Digest) || s.Retiring() != 0 {
+	if s.Accepts(1, one.Digest) || s.RetiringVersion() != 0 {
 		t.Fatalf("state: got %+v, want version 1 gone and nothing retiring", s)
 	}
 
@@ -338,17 +338,17 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 
 func TestMadeAcceptsOneValue(t *testing.T) {
 	s := at(t, wire.StepWiden, false)
-	if err := s.Made(Holding{9, three.Digest}); err != nil || !s.Run.ToDigest.IsZero() {
+	if err := s.RecordNewValue(VersionDigest{9, three.Digest}); err != nil || !s.Run.ToDigest.IsZero() {
 		t.Fatal("the value of another rotation was accepted", err)
 	}
 
-	if err := s.Made(two); err != nil {
+	if err := s.RecordNewValue(two); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Made(two); err != nil {
+	if err := s.RecordNewValue(two); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Made(Holding{2, three.Digest}); err == nil {
+	if err := s.RecordNewValue(VersionDigest{2, three.Digest}); err == nil {
 		t.Fatal("a second value was accepted")
 	}
 }

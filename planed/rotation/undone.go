@@ -12,28 +12,28 @@ import (
 )
 
 // Undone is what the audit log says about the rotations that a restored store is missing. Whether a retired value is
-// valid again also depends on the plane's files, so State.Revived decides that after the plane has read them.
+// valid again also depends on the plane's files, so State.AcceptsRetiredValue decides that after the plane has read them.
 type Undone struct {
-	High int64 // the highest version in the log
-	// Live lists the gate token versions that the log leaves valid. All others up to High were retired.
-	Live []int64
+	HighestVersion int64 // the highest version in the log
+	// ValidVersions lists the gate token versions that the log leaves valid. All others up to HighestVersion were retired.
+	ValidVersions []int64
 	// Retired lists the URLs or roots that were retired. Their versions prove nothing, because a plane numbers the
 	// values in its files itself.
 	Retired []secret.Digest
 	Redone  bool // the plane has started a gate rotation because of the restore
 }
 
-func (u *Undone) retired(kind string, h Holding) bool {
+func (u *Undone) wasRetired(kind string, h VersionDigest) bool {
 	if kind == wire.MaterialGate {
-		return h.Version <= u.High && !slices.Contains(u.Live, h.Version)
+		return h.Version <= u.HighestVersion && !slices.Contains(u.ValidVersions, h.Version)
 	}
 	return slices.Contains(u.Retired, h.Digest)
 }
 
-// Revived reports whether the state accepts a value that was retired before a restore.
-func (s *State) Revived() bool {
-	return s.Undone != nil && slices.ContainsFunc(s.Kept(), func(h Holding) bool {
-		return s.Accepts(h.Version, h.Digest) && s.Undone.retired(s.Kind, h)
+// AcceptsRetiredValue reports whether the state accepts a value that was retired before a restore.
+func (s *State) AcceptsRetiredValue() bool {
+	return s.Undone != nil && slices.ContainsFunc(s.ValuesToKeep(), func(h VersionDigest) bool {
+		return s.Accepts(h.Version, h.Digest) && s.Undone.wasRetired(s.Kind, h)
 	})
 }
 
@@ -43,24 +43,24 @@ func (s *State) reconcileUndone() {
 	if s.Undone == nil {
 		return
 	}
-	s.Skip(s.Undone.High)
-	if !s.Revived() {
+	s.SkipPastVersion(s.Undone.HighestVersion)
+	if !s.AcceptsRetiredValue() {
 		s.Undone = nil
 	}
 }
 
 // needsRedo is true only for the gate token, because a user must sign a URL or root.
 func (s *State) needsRedo() bool {
-	return s.Kind == wire.MaterialGate && !s.Running() && s.Revived() && !s.Undone.Redone
+	return s.Kind == wire.MaterialGate && !s.Running() && s.AcceptsRetiredValue() && !s.Undone.Redone
 }
 
-// redo starts the rotation that replaces a revived gate token. It does so once, so that an owner can abort it.
-func (s *State) redo(now time.Time) ([]audit.Event, error) {
+// replaceRevivedToken starts the rotation that replaces a revived gate token. It does so once, so that an owner can abort it.
+func (s *State) replaceRevivedToken(now time.Time) ([]audit.Event, error) {
 	if !s.needsRedo() {
 		return nil, nil
 	}
 	s.Undone.Redone = true
-	return s.Start(Begin{By: "local:restore"}, now)
+	return s.Start(StartRequest{By: "local:restore"}, now)
 }
 
 // Replay adds an audit entry about this material to s.Undone. The entry must be newer than s.
@@ -70,9 +70,9 @@ func (s *State) Replay(e wire.AuditEntry) {
 	}
 
 	u := s.Undone
-	for _, h := range s.Kept() {
-		if h.Version > u.High {
-			u.Live = append(u.Live, h.Version)
+	for _, h := range s.ValuesToKeep() {
+		if h.Version > u.HighestVersion {
+			u.ValidVersions = append(u.ValidVersions, h.Version)
 		}
 	}
 
@@ -81,17 +81,17 @@ func (s *State) Replay(e wire.AuditEntry) {
 		return n
 	}
 
-	u.High = max(u.High, s.High, number("to"), number("version"), number("second"))
+	u.HighestVersion = max(u.HighestVersion, s.HighestVersion, number("to"), number("version"), number("second"))
 	switch step := strings.TrimPrefix(e.Action, "rotation."); step {
 	case "start":
 		if e.Detail["drill"] == "" { // an unfinished rotation is lost too, so treat its old version as retired
-			u.Live, u.Redone = nil, false
+			u.ValidVersions, u.Redone = nil, false
 		}
-		u.Live = append(u.Live, number("to"))
+		u.ValidVersions = append(u.ValidVersions, number("to"))
 	case "back":
-		u.Live = append(u.Live, number("to"))
+		u.ValidVersions = append(u.ValidVersions, number("to"))
 	case "adopt", wire.RotationDone, wire.RotationAborted, wire.RotationDrilled:
-		u.Live, u.Redone = []int64{number("version"), number("second")}, false
+		u.ValidVersions, u.Redone = []int64{number("version"), number("second")}, false
 		if s.Kind != wire.MaterialGate {
 			s.replaySigned(step, e.Detail["digest"])
 		}
@@ -109,7 +109,7 @@ func (s *State) replaySigned(step, inUse string) {
 		return
 	}
 
-	for _, h := range s.Kept() {
+	for _, h := range s.ValuesToKeep() {
 		if !slices.Contains(u.Retired, h.Digest) {
 			u.Retired = append(u.Retired, h.Digest)
 		}

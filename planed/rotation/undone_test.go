@@ -15,23 +15,23 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 	for name, test := range map[string]struct {
 		kind    string
 		log     []string
-		files   Holding
+		files   VersionDigest
 		revived bool
 	}{
-		"old gate file":            {"gate", []string{"start 2", "done 2"}, Holding{1, value("a")}, true},
-		"latest gate file":         {"gate", []string{"start 2", "done 2"}, Holding{2, value("b")}, false},
-		"gate file in between":     {"gate", []string{"done 2", "adopt 3"}, Holding{2, value("b")}, true},
-		"drill":                    {"gate", []string{"start 2", "drilled 1"}, Holding{1, value("a")}, false},
-		"unfinished rotation":      {"gate", []string{"start 2"}, Holding{1, value("a")}, true},
-		"unfinished abort":         {"gate", []string{"start 2", "back 1"}, Holding{1, value("a")}, false},
-		"aborted rotation":         {"gate", []string{"start 2", "aborted 1"}, Holding{1, value("a")}, false},
-		"unfinished drill":         {"gate", []string{"start 2 drill"}, Holding{1, value("a")}, false},
-		"old URL":                  {"url", []string{"done 2 b"}, Holding{1, value("a")}, true},
-		"latest URL":               {"url", []string{"done 2 b", "done 3 c"}, Holding{2, value("c")}, false},
-		"URL that moved back":      {"url", []string{"done 2 b", "done 3 a"}, Holding{1, value("a")}, false},
-		"log of an earlier planed": {"trust", []string{"done 2"}, Holding{1, value("a")}, true},
+		"old gate file":            {"gate", []string{"start 2", "done 2"}, VersionDigest{1, value("a")}, true},
+		"latest gate file":         {"gate", []string{"start 2", "done 2"}, VersionDigest{2, value("b")}, false},
+		"gate file in between":     {"gate", []string{"done 2", "adopt 3"}, VersionDigest{2, value("b")}, true},
+		"drill":                    {"gate", []string{"start 2", "drilled 1"}, VersionDigest{1, value("a")}, false},
+		"unfinished rotation":      {"gate", []string{"start 2"}, VersionDigest{1, value("a")}, true},
+		"unfinished abort":         {"gate", []string{"start 2", "back 1"}, VersionDigest{1, value("a")}, false},
+		"aborted rotation":         {"gate", []string{"start 2", "aborted 1"}, VersionDigest{1, value("a")}, false},
+		"unfinished drill":         {"gate", []string{"start 2 drill"}, VersionDigest{1, value("a")}, false},
+		"old URL":                  {"url", []string{"done 2 b"}, VersionDigest{1, value("a")}, true},
+		"latest URL":               {"url", []string{"done 2 b", "done 3 c"}, VersionDigest{2, value("c")}, false},
+		"URL that moved back":      {"url", []string{"done 2 b", "done 3 a"}, VersionDigest{1, value("a")}, false},
+		"log of an earlier planed": {"trust", []string{"done 2"}, VersionDigest{1, value("a")}, true},
 	} {
-		s := State{Kind: test.kind, Version: 1, Digest: value("a"), High: 1}
+		s := State{Kind: test.kind, Version: 1, Digest: value("a"), HighestVersion: 1}
 		for _, line := range test.log {
 			words := strings.Fields(line)
 			detail := map[string]string{"version": words[1]}
@@ -52,10 +52,10 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 
 		s.reconcileUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
-		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheckIn) != redoes {
-			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.Revived(), s.needsRedo())
+		if s.AcceptsRetiredValue() != test.revived || s.needsRedo() != redoes || s.IsExcluded(wire.PathCheckIn) != redoes {
+			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.AcceptsRetiredValue(), s.needsRedo())
 		}
-		if s.High < 2 {
+		if s.HighestVersion < 2 {
 			t.Errorf("%s: version 2 can be used again", name)
 		}
 	}

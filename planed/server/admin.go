@@ -27,19 +27,19 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	o := s.opts
 	out := admin.Status{
 		Schema: admin.SchemaStatus, URL: s.url.Current(), Version: o.Version, PID: os.Getpid(),
-		StartedAt: wire.Time{Time: s.started},
-		IntervalS: o.Policy.Current().Seconds(), MinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
+		StartedAt: wire.Time{Time: s.startedAt},
+		IntervalS: o.Policy.CurrentInterval().Seconds(), MinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
 		Machines: st.Machines, Tombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
-		Connections: s.conns.Load(), Keep: o.KeepConnections,
-		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushed: wire.TimeOf(st.LastFlush),
+		Connections: s.openConns.Load(), KeepConnections: o.KeepConnections,
+		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushedAt: wire.TimeOf(st.LastFlush),
 		AuditHead: head, AuditEntries: st.AuditEntries, AuditBytes: st.AuditBytes,
 	}
 
 	if _, own := s.certs.(*authority); own {
 		out.CAPin = ca.Pin(s.authority.Current().Root)
 	}
-	if c, err := s.certs.Certificate(); err == nil && c.Leaf != nil {
-		out.LeafExpires = wire.TimeOf(c.Leaf.NotAfter)
+	if c, err := s.certs.ServerCertificate(); err == nil && c.Leaf != nil {
+		out.CertificateExpiresAt = wire.TimeOf(c.Leaf.NotAfter)
 	}
 	if s.replica != nil {
 		out.Replicas = s.replica.Replicas()
@@ -47,11 +47,11 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	if err != nil { // still return the status: it matters most while the database is unreachable
 		out.StoreError, out.StoreUnread = err.Error(), true
 	} else if s.gate != nil {
-		g := &admin.Gate{Version: rot.Target(), Retiring: rot.Retiring(), Problem: s.gateEngine.Problem()}
+		g := &admin.GateStatus{Version: rot.TargetVersion(), Retiring: rot.RetiringVersion(), Problem: s.gateEngine.Problem()}
 		if rot.Running() {
 			g.Rotation = rot.Run.Step
 		}
-		n, since := s.gate.Refused.Now(time.Now(), o.Policy.Silence())
+		n, since := s.gate.Refusals.Recent(time.Now(), o.Policy.AbsenceTimeout())
 		g.Refused, g.RefusedSince = n, wire.TimeOf(since)
 		out.Gate = g
 	}
@@ -62,12 +62,12 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 
 	out.Expiring = s.expiring(ctx)
 	if s.notifier != nil {
-		out.Notify = s.notifier.Failure()
+		out.NotifyError = s.notifier.LastSendError()
 	}
 
 	if s.sink != nil {
 		if err := s.sink.Err(); err != nil {
-			out.AuditSink = err.Error()
+			out.AuditSinkError = err.Error()
 		}
 	}
 
@@ -85,18 +85,20 @@ func (s *Server) storeStatus(ctx context.Context) (st store.Stats, head wire.Aud
 	return st, head, gate, err
 }
 
-// Check implements admin.Service.
-func (s *Server) Check(ctx context.Context) (admin.Report, error) { return verify(ctx, s.store) }
+// CheckStore implements admin.Service.
+func (s *Server) CheckStore(ctx context.Context) (admin.CheckReport, error) {
+	return verifyStore(ctx, s.store)
+}
 
-func verify(ctx context.Context, st store.Maintenance) (admin.Report, error) {
+func verifyStore(ctx context.Context, st store.Maintenance) (admin.CheckReport, error) {
 	problems, err := st.Verify(ctx)
 	if err != nil {
-		return admin.Report{}, err
+		return admin.CheckReport{}, err
 	}
 	if problems == nil {
 		problems = []string{}
 	}
-	return admin.Report{Schema: admin.SchemaReport, OK: len(problems) == 0, Problems: problems}, nil
+	return admin.CheckReport{Schema: admin.SchemaCheckReport, OK: len(problems) == 0, Problems: problems}, nil
 }
 
 // Backup implements admin.Service.
@@ -107,14 +109,14 @@ func (s *Server) ExportAudit(ctx context.Context, w io.Writer) error {
 	return exportAudit(ctx, s.store, w)
 }
 
-// exportPage is how many entries exportAudit reads at once.
-const exportPage = 1000
+// exportPageSize is how many entries exportAudit reads at once.
+const exportPageSize = 1000
 
 func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for after := uint64(0); ; {
-		doc, err := st.Audit(ctx, store.AuditFilter{After: after, Limit: exportPage})
+		doc, err := st.Audit(ctx, store.AuditFilter{After: after, Limit: exportPageSize})
 		if err != nil {
 			return err
 		}
@@ -126,7 +128,7 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 			after = e.Seq
 		}
 
-		if len(doc.Entries) < exportPage {
+		if len(doc.Entries) < exportPageSize {
 			return ctx.Err()
 		}
 	}
@@ -134,35 +136,35 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 
 // PruneAudit implements admin.Service. It refuses to remove entries that the audit sink has not copied
 // yet.
-func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.Pruned, error) {
-	if s.sink != nil && s.sink.Copied() < through.Seq {
-		return admin.Pruned{}, fault.New(fault.Refused, wire.CodeConflict,
-			"cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.Copied()).
-			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.Copied()+1)
+func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
+	if s.sink != nil && s.sink.CopiedSeq() < through.Seq {
+		return admin.AuditPruned{}, fault.New(fault.Refused, wire.CodeConflict,
+			"cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.CopiedSeq()).
+			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.CopiedSeq()+1)
 	}
-	if err := s.uncopied(through.Seq); err != nil {
-		return admin.Pruned{}, err
+	if err := s.checkSinksCopied(through.Seq); err != nil {
+		return admin.AuditPruned{}, err
 	}
 	return pruneAudit(ctx, s.store, first, through)
 }
 
-func pruneAudit(ctx context.Context, st store.Auditor, first uint64, through wire.AuditHead) (admin.Pruned, error) {
+func pruneAudit(ctx context.Context, st store.Auditor, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
 	n, err := st.PruneAudit(ctx, store.AuditPrune{Actor: "local:audit-prune", At: time.Now(), From: first, Through: through})
-	if errors.Is(err, store.ErrAuditCopy) {
+	if errors.Is(err, store.ErrAuditCopyMismatch) {
 		err = fault.New(fault.Refused, "audit_not_exported", "%s", err).WithHint("export the log again with planed audit export")
 	}
-	return admin.Pruned{Schema: admin.SchemaPruned, Removed: n, Through: through}, err
+	return admin.AuditPruned{Schema: admin.SchemaPruned, Removed: n, Through: through}, err
 }
 
 // RecoverOwner implements admin.Service.
-func (s *Server) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.Recovered, error) {
+func (s *Server) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
 	s.opts.Log.Warn("creating an invitation for an owner", "owner", owner)
 	return recoverOwner(ctx, s.store, s.opts.Dir, owner, alone)
 }
 
-func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone bool) (admin.Recovered, error) {
+func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone bool) (admin.RecoveredOwner, error) {
 	if err := wire.CheckName(owner); err != nil {
-		return admin.Recovered{}, err
+		return admin.RecoveredOwner{}, err
 	}
 
 	file, err := datadir.InviteOwner(ctx, st, dir, owner, "local:recover-owner", alone, time.Now())
@@ -171,19 +173,19 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 			WithHint("invite another owner with --owner NAME; that owner can then run fleet person unlock %s", owner)
 	}
 	if err != nil {
-		return admin.Recovered{}, err
+		return admin.RecoveredOwner{}, err
 	}
 
-	out := admin.Recovered{Schema: admin.SchemaRecovered, Owner: owner, InviteFile: file, Alone: alone}
+	out := admin.RecoveredOwner{Schema: admin.SchemaRecovered, Owner: owner, InviteFile: file, Alone: alone}
 	all, _, err := st.Persons(ctx, time.Now())
 	for _, p := range all {
 		switch {
 		case p.Name == owner:
 			for _, k := range p.Keys {
-				out.Keys = append(out.Keys, admin.Key{Fingerprint: k.Fingerprint, AddedAt: wire.Time{Time: k.AddedAt}})
+				out.Keys = append(out.Keys, admin.OwnerKey{Fingerprint: k.Fingerprint, AddedAt: wire.Time{Time: k.AddedAt}})
 			}
 		case p.Role == wire.RoleOwner && p.LockedAt.IsZero():
-			out.Others = append(out.Others, p.Name)
+			out.OtherOwners = append(out.OtherOwners, p.Name)
 		}
 	}
 
@@ -196,14 +198,16 @@ type Offline struct {
 	Store store.Store
 }
 
-func (o Offline) Check(ctx context.Context) (admin.Report, error) { return verify(ctx, o.Store) }
-func (o Offline) Backup(ctx context.Context, w io.Writer) error   { return o.Store.Backup(ctx, w) }
+func (o Offline) CheckStore(ctx context.Context) (admin.CheckReport, error) {
+	return verifyStore(ctx, o.Store)
+}
+func (o Offline) Backup(ctx context.Context, w io.Writer) error { return o.Store.Backup(ctx, w) }
 func (o Offline) ExportAudit(ctx context.Context, w io.Writer) error {
 	return exportAudit(ctx, o.Store, w)
 }
-func (o Offline) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.Pruned, error) {
+func (o Offline) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.AuditPruned, error) {
 	return pruneAudit(ctx, o.Store, first, through)
 }
-func (o Offline) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.Recovered, error) {
+func (o Offline) RecoverOwner(ctx context.Context, owner string, alone bool) (admin.RecoveredOwner, error) {
 	return recoverOwner(ctx, o.Store, o.Dir, owner, alone)
 }

@@ -14,7 +14,7 @@ func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 	inUse := map[string]*x509.Certificate{}
 	file, external := s.certs.(*fileCert)
 	if external {
-		inUse[wire.ExpiryCertificate] = file.current.Load().shortest
+		inUse[wire.ExpiryCertificate] = file.current.Load().firstToExpire
 	}
 
 	if !external || s.opts.MTLSListen != "" {
@@ -24,7 +24,7 @@ func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 	}
 
 	if s.pagesCert != nil {
-		inUse[wire.ExpiryPages] = s.pagesCert.current.Load().shortest
+		inUse[wire.ExpiryPages] = s.pagesCert.current.Load().firstToExpire
 	}
 
 	return inUse
@@ -34,7 +34,7 @@ func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 func (s *Server) expiring(ctx context.Context) []wire.Expiry {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	soon, _ := s.expiry.Soon(ctx, machine.By{Owner: true}, time.Now())
+	soon, _ := s.expiry.Expiring(ctx, machine.Requester{IsOwner: true}, time.Now())
 	return soon
 }
 
@@ -44,7 +44,7 @@ func (s *Server) logExpiring(ctx context.Context) {
 		for _, e := range s.expiring(ctx) {
 			s.opts.Log.Warn(e.Summary())
 		}
-		if !rest(ctx, 24*time.Hour) {
+		if !sleep(ctx, 24*time.Hour) {
 			return
 		}
 	}

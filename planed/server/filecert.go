@@ -30,9 +30,9 @@ type fileCert struct {
 // loadedCert is a certificate with its key.
 type loadedCert struct {
 	tls.Certificate
-	// shortest is the leaf, or its issuer if that expires first. Later certificates of the chain do not count, because
+	// firstToExpire is the leaf, or its issuer if that expires first. Later certificates of the chain do not count, because
 	// clients ignore an expired cross-certificate.
-	shortest *x509.Certificate
+	firstToExpire *x509.Certificate
 }
 
 // load reads the files. Clients reach the certificate at url.
@@ -43,13 +43,13 @@ func (f *fileCert) load(url string) error {
 	}
 
 	now := time.Now()
-	outdated := next.outdated(now)
-	misnamed := next.misnamed(url)
+	outdated := next.checkValidAt(now)
+	misnamed := next.checkHostname(url)
 	if previous := f.current.Load(); previous != nil {
-		if outdated != nil && previous.outdated(now) == nil {
+		if outdated != nil && previous.checkValidAt(now) == nil {
 			return fmt.Errorf("%s: %w", f.certFile, outdated)
 		}
-		if misnamed != nil && previous.misnamed(url) == nil {
+		if misnamed != nil && previous.checkHostname(url) == nil {
 			return fmt.Errorf("%s: %w", f.certFile, misnamed)
 		}
 	}
@@ -62,7 +62,9 @@ func (f *fileCert) load(url string) error {
 	return nil
 }
 
-func (f *fileCert) Certificate() (*tls.Certificate, error) { return &f.current.Load().Certificate, nil }
+func (f *fileCert) ServerCertificate() (*tls.Certificate, error) {
+	return &f.current.Load().Certificate, nil
+}
 
 func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 	const limit = 1 << 20
@@ -81,34 +83,34 @@ func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 		return nil, err
 	}
 
-	c := &loadedCert{Certificate: pair, shortest: pair.Leaf}
+	c := &loadedCert{Certificate: pair, firstToExpire: pair.Leaf}
 	if len(pair.Certificate) > 1 {
 		issuer, err := x509.ParseCertificate(pair.Certificate[1])
 		if err == nil && issuer.NotAfter.Before(pair.Leaf.NotAfter) {
-			c.shortest = issuer
+			c.firstToExpire = issuer
 		}
 	}
 
 	return c, nil
 }
 
-// outdated returns an error unless the certificate is valid at this time.
-func (c *loadedCert) outdated(now time.Time) error {
+// checkValidAt returns an error unless the certificate is valid at this time.
+func (c *loadedCert) checkValidAt(now time.Time) error {
 	if now.Before(c.Leaf.NotBefore) {
 		return fmt.Errorf("the certificate is not valid before %s", printable.Time(c.Leaf.NotBefore))
 	}
-	return expired(c.shortest, now)
+	return checkNotExpired(c.firstToExpire, now)
 }
 
-// misnamed returns an error unless the certificate is valid for the host of url.
-func (c *loadedCert) misnamed(url string) error {
+// checkHostname returns an error unless the certificate is valid for the host of url.
+func (c *loadedCert) checkHostname(url string) error {
 	if c.Leaf.VerifyHostname(wire.HostOf(url)) != nil {
 		return fmt.Errorf("the certificate is not valid for the host of %s", url)
 	}
 	return nil
 }
 
-func expired(c *x509.Certificate, now time.Time) error {
+func checkNotExpired(c *x509.Certificate, now time.Time) error {
 	if now.After(c.NotAfter) {
 		return fmt.Errorf("the certificate %q expired at %s", c.Subject.CommonName, printable.Time(c.NotAfter))
 	}
@@ -138,13 +140,13 @@ func (s *Server) openPagesCertificate() error {
 // its own certificate wins, because machines can trust no other.
 func (s *Server) asksForPages(hello *tls.ClientHelloInfo) bool {
 	named := func(url string) bool { return strings.EqualFold(wire.HostOf(url), hello.ServerName) }
-	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.url.Own(), named)
+	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.url.All(), named)
 }
 
 // pageOrigins returns the URLs from which the pages accept forms.
 func (s *Server) pageOrigins() []string {
 	if s.opts.PagesURL == "" {
-		return s.url.Own()
+		return s.url.All()
 	}
-	return append(slices.Clone(s.url.Own()), s.opts.PagesURL)
+	return append(slices.Clone(s.url.All()), s.opts.PagesURL)
 }

@@ -26,13 +26,13 @@ func (p pipes) Close() error   { close(p); return nil }
 func (p pipes) Addr() net.Addr { return &net.UnixAddr{} }
 
 // guardedServer serves h with a guard. dial opens a connection to it.
-func guardedServer(t *testing.T, l limits, h http.Handler) (g *guard, dial func() net.Conn) {
+func guardedServer(t *testing.T, l connTimeouts, h http.Handler) (g *connGuard, dial func() net.Conn) {
 	g = newGuard(l)
 	accept := make(pipes)
-	srv := &http.Server{Handler: h, ConnState: g.changed, ConnContext: withConnection}
+	srv := &http.Server{Handler: h, ConnState: g.onStateChange, ConnContext: withConnection}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{}, 2)
-	go func() { srv.Serve(g.listen(accept)); done <- struct{}{} }()
+	go func() { srv.Serve(g.wrapListener(accept)); done <- struct{}{} }()
 
 	go func() { g.run(ctx); done <- struct{}{} }()
 	t.Cleanup(func() {
@@ -68,18 +68,18 @@ func eventually(t *testing.T, what string, got, limit time.Duration) {
 	}
 }
 
-var testLimits = limits{first: 20 * time.Second, active: 80 * time.Second, idle: 3 * time.Minute}
+var testLimits = connTimeouts{firstRequest: 20 * time.Second, active: 80 * time.Second, idle: 3 * time.Minute}
 
 func ok(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }
 
 func TestSilentConnectionIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, dial := guardedServer(t, testLimits, http.HandlerFunc(ok))
-		eventually(t, "a connection that says nothing", endsAfter(t, dial()), testLimits.first)
+		eventually(t, "a connection that says nothing", endsAfter(t, dial()), testLimits.firstRequest)
 
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\nX-Slow: ")
-		eventually(t, "a request whose headers do not end", endsAfter(t, c), testLimits.first)
+		eventually(t, "a request whose headers do not end", endsAfter(t, c), testLimits.firstRequest)
 	})
 }
 
@@ -108,8 +108,8 @@ func TestUnreadAnswerIsClosed(t *testing.T) {
 func TestConnectionOfMachineWithOwnIntervalStaysOpen(t *testing.T) { // R45
 	synctest.Test(t, func(t *testing.T) {
 		l := testLimits
-		l.interval = func() time.Duration { return 30 * time.Second }
-		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { nextCheckIn(r.Context(), 10*time.Minute) }))
+		l.checkInInterval = func() time.Duration { return 30 * time.Second }
+		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { keepOpenForInterval(r.Context(), 10*time.Minute) }))
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		eventually(t, "the connection", endsAfter(t, c), 20*time.Minute+30*time.Second)
@@ -171,9 +171,9 @@ func TestLongAnswerStaysOpenWhileRead(t *testing.T) {
 func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, dial := guardedServer(t, testLimits, http.HandlerFunc(ok))
-		g.most = 32
+		g.maxWeight = 32
 		for range 3 {
-			for range g.most {
+			for range g.maxWeight {
 				dial()
 			}
 			time.Sleep(2 * guardInterval)
@@ -192,8 +192,8 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 
-		if len(g.conns) > g.most {
-			t.Errorf("%d connections are open, at most %d may be", len(g.conns), g.most)
+		if len(g.conns) > g.maxWeight {
+			t.Errorf("%d connections are open, at most %d may be", len(g.conns), g.maxWeight)
 		}
 	})
 }
@@ -202,8 +202,8 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 // They must not crowd out other clients.
 func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, dial := guardedServer(t, limits{first: time.Minute, active: time.Minute, idle: time.Hour}, http.HandlerFunc(ok))
-		g.most = 64
+		g, dial := guardedServer(t, connTimeouts{firstRequest: time.Minute, active: time.Minute, idle: time.Hour}, http.HandlerFunc(ok))
+		g.maxWeight = 64
 		honest, answer := dial(), make([]byte, 4096)
 
 		ask := func() {
@@ -216,7 +216,7 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 
 		ask()
 		time.Sleep(2 * guardInterval)
-		for range g.most / 2 {
+		for range g.maxWeight / 2 {
 			c := dial()
 			go io.WriteString(c, "GET / HTTP/1.1\r\n"+strings.Repeat("a:"+strings.Repeat("x", 35)+"\n", 400)) // Go 1.27 rejects more than 500 lines by itself
 			synctest.Wait()
@@ -241,8 +241,8 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 			sum += d.weight()
 		}
 
-		if g.weight != sum {
-			t.Errorf("the weight is %d, but that of all connections is %d", g.weight, sum)
+		if g.totalWeight != sum {
+			t.Errorf("the weight is %d, but that of all connections is %d", g.totalWeight, sum)
 		}
 	})
 }

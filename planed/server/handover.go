@@ -14,12 +14,12 @@ import (
 // errHandedOver ends the plane's side of a handshake that the depot continues.
 var errHandedOver = errors.New("handed over to the depot")
 
-var errHandover = errors.New("cannot hand the connection over to the depot")
+var errHandoverFailed = errors.New("cannot hand the connection over to the depot")
 
-// greet is the tls.Config.GetConfigForClient hook of the public listener. It passes the depot's clients on to the depot, and
+// routeClientHello is the tls.Config.GetConfigForClient hook of the public listener. It passes the depot's clients on to the depot, and
 // queues all others for a handshake.
-func (s *Server) greet(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	d, ok := hello.Conn.(*guarded)
+func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	d, ok := hello.Conn.(*guardedConn)
 	if !ok || !slices.Contains(hello.SupportedProtos, alpn.Depot) {
 		return s.handshakes.admit(hello)
 	}
@@ -31,23 +31,23 @@ func (s *Server) greet(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 
 	if err := handover.Send(handover.Socket, tcp, d.takeHello()); err != nil {
-		return nil, fmt.Errorf("%w: %w", errHandover, err)
+		return nil, fmt.Errorf("%w: %w", errHandoverFailed, err)
 	}
 
 	return nil, errHandedOver
 }
 
 // recordHello keeps a new connection's first bytes, because the depot needs them if the connection is handed over.
-func (d *guarded) recordHello(read []byte) {
-	if !d.greeted && len(d.hello) <= handover.MaxHello {
+func (d *guardedConn) recordHello(read []byte) {
+	if !d.helloTaken && len(d.hello) <= handover.MaxHello {
 		d.hello = append(d.hello, read...)
 	}
 }
 
 // takeHello stops the recording and returns it.
-func (d *guarded) takeHello() []byte {
+func (d *guardedConn) takeHello() []byte {
 	hello := d.hello
 	d.hello = nil
-	d.greeted = true
+	d.helloTaken = true
 	return hello
 }

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/cahint"
 )
 
-// handshakes limits concurrent TLS handshakes, so that a wave of reconnecting machines does not delay
+// handshakeLimiter limits concurrent TLS handshakes, so that a wave of reconnecting machines does not delay
 // everything else (R19).
 //
 // A handshake costs several times as much as a check-in, and the plane cannot answer 503 until the handshake is
@@ -22,39 +22,39 @@ import (
 //
 // Users have separate slots and are never refused. The plane recognizes them by ALPN (see callerOf), which affects
 // only fairness and grants no rights.
-type handshakes struct {
-	turns   chan struct{} // semaphore with one element for each occupied slot
-	waiting atomic.Int64
-	most    int64  // maximum number of queued handshakes
-	shed    func() // called for each refused connection
-	people  *handshakes
+type handshakeLimiter struct {
+	slots         chan struct{} // semaphore with one element for each occupied slot
+	waiting       atomic.Int64
+	maxWaiting    int64  // maximum number of queued handshakes
+	onShed        func() // called for each refused connection
+	peopleLimiter *handshakeLimiter
 }
 
 // handshakeWait is the longest wait for a slot. agentd gives up on a handshake after ten seconds.
 const handshakeWait = 5 * time.Second
 
-var errHandshakes = errors.New("too many handshakes")
+var errTooManyHandshakes = errors.New("too many handshakes")
 
 // newHandshakes returns the handshake queue for machines, with a separate queue for people inside it. At most a
 // quarter of the plane's connections can wait in the queue for machines.
-func newHandshakes(connections int, shed func()) *handshakes {
+func newHandshakes(connections int, shed func()) *handshakeLimiter {
 	turns := 2 * runtime.GOMAXPROCS(0)
-	people := &handshakes{turns: make(chan struct{}, turns), most: int64(connections)}
-	return &handshakes{turns: make(chan struct{}, turns), people: people, most: int64(min(1024, connections/4)), shed: shed}
+	people := &handshakeLimiter{slots: make(chan struct{}, turns), maxWaiting: int64(connections)}
+	return &handshakeLimiter{slots: make(chan struct{}, turns), peopleLimiter: people, maxWaiting: int64(min(1024, connections/4)), onShed: shed}
 }
 
-// caller is the kind of client that a TLS hello announces.
-type caller int
+// callerKind is the kind of client that a TLS hello announces.
+type callerKind int
 
 const (
-	userCaller caller = iota // fleet, a browser, curl or a health check
+	userCaller callerKind = iota // fleet, a browser, curl or a health check
 	machineCaller
 	// unclearCaller is an agent or a fleet from 0.1.0-1614 to 0.1.0-2740, which send the same hello. Nearly all of them are
 	// machines, so they wait with the machines. They are never refused, because a user's command would fail.
 	unclearCaller
 )
 
-func callerOf(protocols []string) caller {
+func callerOf(protocols []string) callerKind {
 	switch {
 	case len(protocols) == 0, slices.Contains(protocols, alpn.Machine):
 		return machineCaller
@@ -66,42 +66,42 @@ func callerOf(protocols []string) caller {
 
 // admit waits for a handshake slot. It is installed as tls.Config.GetConfigForClient only to hook into the
 // handshake, and always returns a nil configuration.
-func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	d, ok := hello.Conn.(*guarded)
+func (h *handshakeLimiter) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	d, ok := hello.Conn.(*guardedConn)
 	if !ok {
 		return nil, nil
 	}
 
 	d.takeHello() // the connection stays with the plane
 	who := callerOf(hello.SupportedProtos)
-	limit := h.people.most
+	limit := h.peopleLimiter.maxWaiting
 	switch who {
 	case userCaller:
-		d.person.Store(true)
-		h = h.people
+		d.isPerson.Store(true)
+		h = h.peopleLimiter
 	case machineCaller:
-		limit = h.most
+		limit = h.maxWaiting
 	}
 
-	if !h.await(limit) {
+	if !h.awaitSlot(limit) {
 		if who != machineCaller {
 			return nil, nil
 		}
-		h.shed()
+		h.onShed()
 		d.Close() // send no TLS alert, because the machine could conclude that its certificate was refused
-		return nil, errHandshakes
+		return nil, errTooManyHandshakes
 	}
 
-	d.turn.Store(h)
+	d.handshakeQueue.Store(h)
 	// Let other goroutines run first. Otherwise, handshakes would queue in the scheduler, without a limit.
 	runtime.Gosched()
 	return nil, nil
 }
 
-// await waits for a slot and reports whether it got one. It does not wait behind "limit" or more others.
-func (h *handshakes) await(limit int64) bool {
+// awaitSlot waits for a slot and reports whether it got one. It does not wait behind "limit" or more others.
+func (h *handshakeLimiter) awaitSlot(limit int64) bool {
 	select {
-	case h.turns <- struct{}{}:
+	case h.slots <- struct{}{}:
 		return true
 	default:
 	}
@@ -112,16 +112,16 @@ func (h *handshakes) await(limit int64) bool {
 	}
 
 	select {
-	case h.turns <- struct{}{}:
+	case h.slots <- struct{}{}:
 		return true
 	case <-time.After(handshakeWait):
 		return false
 	}
 }
 
-// endTurn releases the connection's handshake slot, if it holds one.
-func (d *guarded) endTurn() {
-	if h := d.turn.Load(); h != nil && d.turn.CompareAndSwap(h, nil) {
-		<-h.turns
+// releaseHandshakeSlot releases the connection's handshake slot, if it holds one.
+func (d *guardedConn) releaseHandshakeSlot() {
+	if h := d.handshakeQueue.Load(); h != nil && d.handshakeQueue.CompareAndSwap(h, nil) {
+		<-h.slots
 	}
 }

@@ -14,20 +14,20 @@ import (
 )
 
 // greeted returns the hello of a new connection. Its client reads nothing.
-func greeted(t *testing.T, g *guard, protocols ...string) *tls.ClientHelloInfo {
+func greeted(t *testing.T, g *connGuard, protocols ...string) *tls.ClientHelloInfo {
 	client, server := net.Pipe()
 	t.Cleanup(func() { client.Close() })
 	accept := make(pipes, 1)
 	accept <- server
-	c, _ := g.listen(accept).Accept()
+	c, _ := g.wrapListener(accept).Accept()
 	return &tls.ClientHelloInfo{Conn: c, SupportedProtos: protocols}
 }
 
 func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
 		var shed atomic.Int64
-		g, h := newGuard(limits{}), newHandshakes(40, func() { shed.Add(1) })
-		admitted := make(chan net.Conn, cap(h.turns)+15)
+		g, h := newGuard(connTimeouts{}), newHandshakes(40, func() { shed.Add(1) })
+		admitted := make(chan net.Conn, cap(h.slots)+15)
 		for range cap(admitted) {
 			hello := greeted(t, g, planecert.Config("https://plane", "", nil).NextProtos...)
 			go func() {
@@ -39,13 +39,13 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 
 		want := func(waiting, refused int64) {
 			t.Helper()
-			if synctest.Wait(); len(admitted) != cap(h.turns) || h.waiting.Load() != waiting || shed.Load() != refused {
+			if synctest.Wait(); len(admitted) != cap(h.slots) || h.waiting.Load() != waiting || shed.Load() != refused {
 				t.Fatalf("%d run, %d wait, %d were refused", len(admitted), h.waiting.Load(), shed.Load())
 			}
 		}
 
 		want(10, 5)
-		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil || len(h.people.turns) != 1 {
+		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil || len(h.peopleLimiter.slots) != 1 {
 			t.Fatalf("admit: got %v, want 1 entry in h.people.turns and no error", err)
 		}
 
@@ -58,13 +58,13 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 }
 
 func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
-	g, h := newGuard(limits{}), newHandshakes(64, nil)
+	g, h := newGuard(connTimeouts{}), newHandshakes(64, nil)
 	shed := 0
-	g.most, g.shed = 64, func() { shed++ }
+	g.maxWeight, g.onShed = 64, func() { shed++ }
 	for range 10 {
 		hello := greeted(t, g, "h2")
 		h.admit(hello)
-		hello.Conn.(*guarded).endTurn()
+		hello.Conn.(*guardedConn).releaseHandshakeSlot()
 	}
 
 	g.rounds.Add(1)
@@ -74,12 +74,12 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 
 	people := 0
 	for d := range g.conns {
-		if d.person.Load() {
+		if d.isPerson.Load() {
 			people++
 		}
 	}
 
-	if people != g.most/16 || shed != 200-(len(g.conns)-people) {
+	if people != g.maxWeight/16 || shed != 200-(len(g.conns)-people) {
 		t.Fatalf("people keep %d connections; %d machines were reported as refused", people, shed)
 	}
 }
@@ -98,8 +98,8 @@ func TestWhoWaitsBehindMachines(t *testing.T) { // R19
 		"health check":         {[]string{alpn.HTTP}, false, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g, h := newGuard(limits{}), newHandshakes(40, func() {})
-			for range cap(h.turns) {
+			g, h := newGuard(connTimeouts{}), newHandshakes(40, func() {})
+			for range cap(h.slots) {
 				h.admit(greeted(t, g))
 			}
 			began := time.Now()

@@ -22,7 +22,7 @@ func (s *Server) addHostFacts(doc *wire.Overview) {
 	doc.Backup = s.lastBackup()
 	doc.LowDisk = s.lowDisk()
 	doc.CannotNotify = s.cannotNotify()
-	doc.GateReverted = (s.gate != nil && s.gate.Reverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
+	doc.GateReverted = (s.gate != nil && s.gate.RecentlyReverted()) || s.anyReplicaWaitsFor(waitsForGateSource)
 }
 
 // lastBackup returns nil if the administrator arranges the backups.
@@ -31,7 +31,7 @@ func (s *Server) lastBackup() *wire.BackupState {
 	if !isOn && !s.opts.ExpectsBackups {
 		return nil
 	}
-	return &wire.BackupState{At: wire.TimeOf(last.At), BeforeRotation: last.BeforeRotation}
+	return &wire.BackupState{At: wire.TimeOf(last.At), BeforeRotation: last.PredatesRotation}
 }
 
 // lowDisk returns nil for a replica, which cannot see the disk of its database.
@@ -52,7 +52,7 @@ func (s *Server) lowDisk() *wire.LowDisk {
 // cannotNotify also asks the other replicas, because only one of them sends.
 func (s *Server) cannotNotify() bool {
 	if s.replica == nil {
-		return s.notifier != nil && s.notifier.Failure() != ""
+		return s.notifier != nil && s.notifier.LastSendError() != ""
 	}
 	return s.anyReplicaWaitsFor(waitsForNotifier)
 }

@@ -21,33 +21,33 @@ import (
 // authority is the certificate authority of the plane, as last read from its files.
 type authority struct {
 	dir     string
-	current atomic.Pointer[ca.Server]
+	current atomic.Pointer[ca.Authority]
 
-	mu      sync.Mutex          // held while load runs; protects the fields below
-	more    []string            // URLs in addition to the one in plane.json
-	retired []*x509.Certificate // roots that are no longer trusted
+	mu           sync.Mutex          // held while load runs; protects the fields below
+	extraURLs    []string            // URLs in addition to the one in plane.json
+	retiredRoots []*x509.Certificate // roots that are no longer trusted
 }
 
 // Current is the authority in use.
-func (a *authority) Current() *ca.Server { return a.current.Load() }
+func (a *authority) Current() *ca.Authority { return a.current.Load() }
 
 // Retire implements signedconfig.Authority.
 func (a *authority) Retire(roots []*x509.Certificate) error {
 	a.mu.Lock()
-	a.retired = roots
+	a.retiredRoots = roots
 	a.mu.Unlock()
 	return a.load()
 }
 
 func openAuthority(dir string, p datadir.Plane) (*authority, error) {
-	a := &authority{dir: dir, more: p.Former}
+	a := &authority{dir: dir, extraURLs: p.Former}
 	return a, a.load()
 }
 
-// at sets the URLs that the server certificate must cover.
-func (a *authority) at(urls []string) error {
+// setURLs sets the URLs that the server certificate must cover.
+func (a *authority) setURLs(urls []string) error {
 	a.mu.Lock()
-	a.more = urls
+	a.extraURLs = urls
 	a.mu.Unlock()
 	return a.load()
 }
@@ -62,19 +62,19 @@ func (a *authority) load() error {
 		return err
 	}
 
-	s, err := datadir.Authority(a.dir, p)
+	s, err := datadir.LoadAuthority(a.dir, p)
 	if err != nil {
 		return err
 	}
 
-	if previous := a.current.Load(); previous != nil && expired(previous.Intermediate, time.Now()) == nil {
-		if err := expired(s.Intermediate, time.Now()); err != nil {
+	if previous := a.current.Load(); previous != nil && checkNotExpired(previous.Intermediate, time.Now()) == nil {
+		if err := checkNotExpired(s.Intermediate, time.Now()); err != nil {
 			return err
 		}
 	}
 
-	s.More, s.Retired = a.more, a.retired
-	if _, err := s.Certificate(); err != nil {
+	s.ExtraURLs, s.RetiredRoots = a.extraURLs, a.retiredRoots
+	if _, err := s.ServerCertificate(); err != nil {
 		return err
 	}
 
@@ -82,17 +82,19 @@ func (a *authority) load() error {
 	return nil
 }
 
-func (a *authority) Certificate() (*tls.Certificate, error) { return a.current.Load().Certificate() }
-
-func (a *authority) Machine(r ca.Request, machine string, now, until time.Time) (string, *x509.Certificate, error) {
-	return a.current.Load().Machine(r, machine, now, until)
+func (a *authority) ServerCertificate() (*tls.Certificate, error) {
+	return a.current.Load().ServerCertificate()
 }
 
-func (a *authority) Identify(c *x509.Certificate, now time.Time) (string, error) {
-	return a.current.Load().Identify(c, now)
+func (a *authority) IssueMachineCert(r ca.CertRequest, machine string, now, until time.Time) (string, *x509.Certificate, error) {
+	return a.current.Load().IssueMachineCert(r, machine, now, until)
 }
 
-func (a *authority) Bundle() ([]byte, error) { return a.current.Load().Bundle() }
+func (a *authority) MachineID(c *x509.Certificate, now time.Time) (string, error) {
+	return a.current.Load().MachineID(c, now)
+}
+
+func (a *authority) TrustBundle() ([]byte, error) { return a.current.Load().TrustBundle() }
 
 var (
 	_ certificates  = (*authority)(nil)
@@ -108,24 +110,24 @@ func (s *Server) mtlsConfig() *tls.Config {
 		NextProtos:             []string{"http/1.1"},
 		SessionTicketsDisabled: true,
 		ClientAuth:             tls.RequireAndVerifyClientCert,
-		GetCertificate:         s.present,
+		GetCertificate:         s.selectCertificate,
 		VerifyConnection: func(st tls.ConnectionState) error {
 			if len(st.VerifiedChains) == 0 {
 				return errors.New("no verified certificate")
 			}
-			_, err := s.authority.Identify(st.VerifiedChains[0][0], time.Now())
+			_, err := s.authority.MachineID(st.VerifiedChains[0][0], time.Now())
 			return err
 		},
 	}
 
-	queue := newHandshakes(s.guard.most, s.api.ShedConnection)
+	queue := newHandshakes(s.guard.maxWeight, s.api.RecordShedConnection)
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if _, err := queue.admit(hello); err != nil {
 			return nil, err
 		}
 		c := base.Clone()
 		c.GetConfigForClient = nil
-		c.ClientCAs = s.authority.current.Load().Pool()
+		c.ClientCAs = s.authority.current.Load().RootPool()
 		return c, nil
 	}
 
@@ -138,7 +140,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 	if o.MTLSListen == "" {
 		// Refuse to start if any machine uses mutual TLS, because such a machine cannot connect without this
 		// listener.
-		certified, err := s.store.Certificates(time.Now(), nil)
+		certified, err := s.store.CertificateLifetimes(time.Now(), nil)
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +155,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 		return o.MTLSListener, nil
 	}
 
-	l, err := s.listenKept(o.MTLSListen, "--mtls-listen")
+	l, err := s.listenOrReuse(o.MTLSListen, "--mtls-listen")
 	if err != nil {
 		return nil, err
 	}
@@ -168,13 +170,13 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 
 // newMachineServer returns the server for the routes that machines use.
 func (s *Server) newMachineServer(from *http.Server) *http.Server {
-	return &http.Server{Handler: s.api.MachineHandler(), MaxHeaderBytes: maxHeaders, ErrorLog: from.ErrorLog, ConnState: s.count,
-		ConnContext: withConnection, Protocols: http1(), TLSConfig: s.mtlsConfig()}
+	return &http.Server{Handler: s.api.MachineHandler(), MaxHeaderBytes: maxHeaderBytes, ErrorLog: from.ErrorLog, ConnState: s.trackConnState,
+		ConnContext: withConnection, Protocols: http1Only(), TLSConfig: s.mtlsConfig()}
 }
 
-func (s *Server) present(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (s *Server) selectCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if s.asksForPages(hello) {
-		return s.pagesCert.Certificate()
+		return s.pagesCert.ServerCertificate()
 	}
 
 	certs := s.certs
@@ -182,7 +184,7 @@ func (s *Server) present(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		certs = s.authority
 	}
 
-	c, err := certs.Certificate()
+	c, err := certs.ServerCertificate()
 	if err != nil {
 		err = fmt.Errorf("cannot present a certificate: %w", err)
 		s.opts.Log.Error("cannot present a certificate", "error", err.Error())

@@ -58,7 +58,7 @@ func (p livePlane) send(l net.Listener, config *tls.Config, method, path string)
 func clientOf(t *testing.T, issuer *authority, id string, lifetime time.Duration) *tls.Config {
 	key, err := ca.NewKey()
 	must(t, err)
-	_, leaf, err := issuer.Machine(ca.Request{Public: &key.PublicKey}, id, time.Now(), time.Now().Add(lifetime))
+	_, leaf, err := issuer.IssueMachineCert(ca.CertRequest{PublicKey: &key.PublicKey}, id, time.Now(), time.Now().Add(lifetime))
 	must(t, err)
 	cert := &tls.Certificate{Certificate: [][]byte{leaf.Raw, issuer.Current().Intermediate.Raw}, PrivateKey: key}
 	return &tls.Config{GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}

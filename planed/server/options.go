@@ -35,8 +35,8 @@ type Options struct {
 	GateSecondary       string
 	RequireTouch        bool
 	AuditSink           string
-	Notify              string // path of the notification program, or "" to disable notifications
-	NotifyGroup         bool   // see notify.Config.Grouped
+	NotifyProgram       string // path of the notification program, or "" to disable notifications
+	NotifyGroup         bool   // see notify.Config.GroupAllKinds
 	ExpectsBackups      bool   // planed setup has made this server, so it needs attention without backups
 	Version             string
 	Log                 hclog.Logger
@@ -47,5 +47,5 @@ type Options struct {
 	// MTLSListener, if it is not nil, takes the place of the socket at MTLSListen.
 	MTLSListener net.Listener
 
-	kept map[string]net.Listener // listeners that stay open while the plane is paused, by address
+	keptListeners map[string]net.Listener // listeners that stay open while the plane is paused, by address
 }

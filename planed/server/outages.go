@@ -17,10 +17,10 @@ import (
 // outageRecorder records the absences of machines and the outages of the plane. No request announces them, so it polls the index.
 // A round without a change writes nothing.
 type outageRecorder struct {
-	store  store.Store
-	policy machine.Policy
-	epoch  *machine.Epoch       // the last one that was recorded
-	absent map[string]time.Time // a cache of store.Events.OpenAbsences; nil until it is loaded
+	store       store.Store
+	policy      machine.Policy
+	epoch       *machine.Epoch       // the last one that was recorded
+	absentSince map[string]time.Time // a cache of store.Events.OpenAbsences; nil until it is loaded
 }
 
 // period is the time between two rounds, and the shortest outage of the plane that is recorded.
@@ -39,27 +39,27 @@ func (s *Server) recordOutages(ctx context.Context) {
 		term := hold(ctx)
 		if term != lastTerm {
 			lastTerm = term
-			r.absent = nil
+			r.absentSince = nil
 		}
 
 		if term != 0 {
-			if err := r.round(ctx); err != nil && ctx.Err() == nil {
+			if err := r.recordChanges(ctx); err != nil && ctx.Err() == nil {
 				s.opts.Log.Warn("cannot record events", "error", err.Error())
-				r.absent = nil
+				r.absentSince = nil
 			}
 		}
 
-		if !rest(ctx, r.period()) {
+		if !sleep(ctx, r.period()) {
 			return
 		}
 	}
 }
 
-func (r *outageRecorder) round(ctx context.Context) error {
+func (r *outageRecorder) recordChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 
-	if err := r.recordPlane(ctx); err != nil {
+	if err := r.recordPlaneOutage(ctx); err != nil {
 		return err
 	}
 
@@ -77,14 +77,14 @@ func (r *outageRecorder) round(ctx context.Context) error {
 	return nil
 }
 
-func (r *outageRecorder) recordPlane(ctx context.Context) error {
+func (r *outageRecorder) recordPlaneOutage(ctx context.Context) error {
 	epoch := r.store.Epoch()
-	if r.epoch != nil && r.epoch.Opened.Equal(epoch.Opened) {
+	if r.epoch != nil && r.epoch.OpenedAt.Equal(epoch.OpenedAt) {
 		return nil
 	}
 
 	var outage machine.Epoch
-	if epoch.Opened.Sub(epoch.Alive) >= r.period() {
+	if epoch.OpenedAt.Sub(epoch.LastAliveAt) >= r.period() {
 		outage = epoch
 	}
 
@@ -98,9 +98,9 @@ func (r *outageRecorder) recordPlane(ctx context.Context) error {
 
 // findChanges returns the machines whose presence may differ from their history.
 func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.MachineSortKey, err error) {
-	isFirst := r.absent == nil // a machine can have returned and left again while nobody recorded
+	isFirst := r.absentSince == nil // a machine can have returned and left again while nobody recorded
 	if isFirst {
-		if r.absent, err = r.store.OpenAbsences(ctx); err != nil {
+		if r.absentSince, err = r.store.OpenAbsences(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -110,9 +110,9 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 		return nil, err
 	}
 
-	returned := maps.Clone(r.absent)
+	returned := maps.Clone(r.absentSince)
 	for _, m := range absent {
-		if isFirst || r.absent[m.ID].IsZero() {
+		if isFirst || r.absentSince[m.ID].IsZero() {
 			changed = append(changed, m)
 		}
 		delete(returned, m.ID)
@@ -125,23 +125,23 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 	return changed, nil
 }
 
-// recordMachines leaves r.absent invalid if it fails.
+// recordMachines leaves r.absentSince invalid if it fails.
 func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.MachineSortKey) error {
 	recorded := map[string]time.Time{}
 	for _, m := range group {
-		recorded[m.ID] = r.absent[m.ID]
-		delete(r.absent, m.ID)
+		recorded[m.ID] = r.absentSince[m.ID]
+		delete(r.absentSince, m.ID)
 	}
 
-	var seen []history.Presence
+	var seen []history.PresenceObservation
 	err := r.store.ReadMachines(ctx, store.Selection{}, group, func(row *machine.Row) error {
-		presence, _ := r.policy.For(row.Reported.Interval).Presence(row.LastCheckIn, time.Now(), r.store.Epoch())
+		presence, _ := r.policy.WithOwnInterval(row.Reported.Interval).Presence(row.LastCheckIn, time.Now(), r.store.Epoch())
 		isRecorded := recorded[row.ID].Unix() == row.LastCheckIn.Unix()
 		if isRecorded || presence == wire.Absent {
-			r.absent[row.ID] = row.LastCheckIn
+			r.absentSince[row.ID] = row.LastCheckIn
 		}
 		if !isRecorded {
-			seen = append(seen, history.Presence{Machine: row.ID, Absent: presence == wire.Absent, LastCheckIn: row.LastCheckIn, Reason: row.Reported.Reason})
+			seen = append(seen, history.PresenceObservation{Machine: row.ID, Absent: presence == wire.Absent, LastCheckIn: row.LastCheckIn, StopReason: row.Reported.Reason})
 		}
 		return nil
 	})

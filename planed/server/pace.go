@@ -20,25 +20,25 @@ import (
 // policy is copied.
 func (s *Server) openPacer() {
 	o := s.opts
-	o.Policy.Live = new(atomic.Pointer[machine.Pace])
-	s.pacer = &checkinterval.Pacer{Policy: o.Policy, Rate: o.CheckInRate, Most: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
-		Update: checkinterval.File(filepath.Join(o.Dir, datadir.FilePace))}
+	o.Policy.LivePace = new(atomic.Pointer[machine.Pace])
+	s.pacer = &checkinterval.Pacer{Policy: o.Policy, TargetRate: o.CheckInRate, MaxInterval: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
+		UpdateRecord: checkinterval.FileUpdater(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
-		s.pacer.Update = sharedPace(s.replica.Shared, s.pacer.Update)
+		s.pacer.UpdateRecord = sharedPacerUpdate(s.replica.Shared, s.pacer.UpdateRecord)
 	}
 	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check-in
-		s.pacer.Most = min(s.pacer.Most, o.CertificateLifetime/4)
+		s.pacer.MaxInterval = min(s.pacer.MaxInterval, o.CertificateLifetime/4)
 	}
 	s.pacer.Step(context.Background())
 }
 
-// sharedPace stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a
+// sharedPacerUpdate stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a
 // local file, so that the state survives a migration to another store. File errors are ignored, because the
 // file is only a copy.
-func sharedPace(shared *replica.SharedState, file checkinterval.Update) checkinterval.Update {
+func sharedPacerUpdate(shared *replica.SharedState, file checkinterval.UpdateFunc) checkinterval.UpdateFunc {
 	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
 		var failed error
-		next, err := replica.Update(store.Urgent(ctx), shared, "pace", func(record *[]byte) bool {
+		next, err := replica.Update(store.WithUrgency(ctx), shared, "pace", func(record *[]byte) bool {
 			old := *record
 			if old == nil {
 				file(ctx, func(kept []byte) ([]byte, error) { *record = kept; return kept, nil })

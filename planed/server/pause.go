@@ -29,7 +29,7 @@ var ErrPaused = errors.New("the plane is paused")
 // Pause implements admin.Service.
 func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 	if dsnFile != "" { // test the connection here: this process may have different access than planed migrate
-		db, err := datadir.Connect(s.opts.Dir, dsnFile)
+		db, err := datadir.ConnectPostgres(s.opts.Dir, dsnFile)
 		if err == nil {
 			defer db.Close()
 			_, err = db.Status(ctx, false)
@@ -40,14 +40,14 @@ func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 		}
 	}
 
-	s.pausing.Do(func() { s.ended <- ErrPaused })
+	s.pauseOnce.Do(func() { s.serveErr <- ErrPaused })
 	return nil
 }
 
-// listenKept is like listenTCP, but reuses the socket if it was kept open during a pause.
-func (s *Server) listenKept(addr, flag string) (l net.Listener, err error) {
-	if kept := s.opts.kept[addr]; kept != nil {
-		l, err = duplicate(kept)
+// listenOrReuse is like listenTCP, but reuses the socket if it was kept open during a pause.
+func (s *Server) listenOrReuse(addr, flag string) (l net.Listener, err error) {
+	if kept := s.opts.keptListeners[addr]; kept != nil {
+		l, err = dupListener(kept)
 	} else {
 		l, err = listenTCP(addr, flag)
 	}
@@ -55,7 +55,7 @@ func (s *Server) listenKept(addr, flag string) (l net.Listener, err error) {
 	return l, err
 }
 
-func duplicate(l net.Listener) (net.Listener, error) {
+func dupListener(l net.Listener) (net.Listener, error) {
 	f, err := l.(*net.TCPListener).File()
 	if err != nil {
 		return nil, err
@@ -64,40 +64,40 @@ func duplicate(l net.Listener) (net.Listener, error) {
 	return net.FileListener(f)
 }
 
-// standIn answers all requests with 503 and notifies the systemd watchdog, until s.relieve is called.
-func (s *Server) standIn() {
+// serveWhilePaused answers all requests with 503 and notifies the systemd watchdog, until s.stopPausedServer is called.
+func (s *Server) serveWhilePaused() {
 	o := s.opts
 	o.Log.Info("pausing for planed migrate")
-	o.kept = map[string]net.Listener{}
+	o.keptListeners = map[string]net.Listener{}
 	var wg sync.WaitGroup
 	var servers []*http.Server
 	ctx, cancel := context.WithCancel(context.Background())
 
 	for addr, own := range s.sockets {
-		l, err := duplicate(own)
+		l, err := dupListener(own)
 		if err != nil {
 			continue // this socket cannot be kept, so the next Server opens a new one
 		}
 
-		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.greet}
+		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.selectCertificate, GetConfigForClient: s.routeClientHello}
 		if addr == o.MTLSListen {
 			config = s.mtlsConfig()
 		}
 
-		srv := &http.Server{Handler: http.HandlerFunc(paused), MaxHeaderBytes: maxHeaders, ErrorLog: s.public.ErrorLog, ConnState: s.count,
-			Protocols: http1(), TLSConfig: config}
-		o.kept[addr], servers = l, append(servers, srv)
-		wg.Go(func() { srv.ServeTLS(s.guard.listen(l), "", "") })
+		srv := &http.Server{Handler: http.HandlerFunc(handlePaused), MaxHeaderBytes: maxHeaderBytes, ErrorLog: s.public.ErrorLog, ConnState: s.trackConnState,
+			Protocols: http1Only(), TLSConfig: config}
+		o.keptListeners[addr], servers = l, append(servers, srv)
+		wg.Go(func() { srv.ServeTLS(s.guard.wrapListener(l), "", "") })
 	}
 
 	wg.Go(func() { s.guard.run(ctx) })
 	wg.Go(func() {
-		for rest(ctx, time.Second) {
+		for sleep(ctx, time.Second) {
 			daemon.SdNotify(false, daemon.SdNotifyWatchdog)
 		}
 	})
 
-	s.relieve = func() {
+	s.stopPausedServer = func() {
 		drain, stop := context.WithTimeout(ctx, time.Second)
 		defer stop()
 		for _, srv := range servers {
@@ -106,11 +106,11 @@ func (s *Server) standIn() {
 		}
 		cancel()
 		wg.Wait()
-		o.kept = nil
+		o.keptListeners = nil
 	}
 }
 
-func paused(w http.ResponseWriter, _ *http.Request) {
+func handlePaused(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Connection", "close")
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Retry-After", strconv.Itoa(1+rand.N(5)))
@@ -118,8 +118,8 @@ func paused(w http.ResponseWriter, _ *http.Request) {
 	json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is moving to another store"}})
 }
 
-// rest waits for d. It returns false if ctx ends first.
-func rest(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
@@ -131,12 +131,12 @@ func rest(ctx context.Context, d time.Duration) bool {
 // Resume waits until planed migrate has exited and the store can be opened. It returns a new Server, or nil
 // if ctx ends first.
 func (s *Server) Resume(ctx context.Context) *Server {
-	defer s.relieve()
+	defer s.stopPausedServer()
 	o, last := s.opts, ""
 	for ctx.Err() == nil {
-		unlock, err := datadir.LockMove(ctx, o.Dir)
+		unlock, err := datadir.LockMigration(ctx, o.Dir)
 		if err != nil {
-			rest(ctx, 50*time.Millisecond)
+			sleep(ctx, 50*time.Millisecond)
 			continue
 		}
 
@@ -152,7 +152,7 @@ func (s *Server) Resume(ctx context.Context) *Server {
 			last = err.Error()
 			o.Log.Error("cannot continue after planed migrate", "error", last, "hint", fault.Of(err).Hint)
 		}
-		rest(ctx, time.Second)
+		sleep(ctx, time.Second)
 	}
 
 	return nil

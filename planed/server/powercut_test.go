@@ -20,7 +20,7 @@ func TestReceiptKeyIsFlushed(t *testing.T) { // R55
 func TestGateTokenIsFlushed(t *testing.T) { // R26
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		must(t, gatetoken.Make(dir+"/gate", 1))
+		must(t, gatetoken.CreateFile(dir+"/gate", 1))
 		disk.Require(dir + "/gate")
 	})
 }

@@ -15,14 +15,14 @@ import (
 	"fleet.example/fleet/planed/store/postgres"
 )
 
-// asReplica holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
-type asReplica struct {
+// replicaState holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
+type replicaState struct {
 	replica.Instance
 	files   replica.Files
-	tickets replica.Tickets
+	tickets replica.TicketKeys
 
-	mu       sync.Mutex
-	unloaded error // error from the last reload of the shared CA files, or nil
+	mu        sync.Mutex
+	reloadErr error // error from the last reload of the shared CA files, or nil
 }
 
 // openReplica syncs the data directory with the other replicas. It does nothing unless the store is PostgreSQL.
@@ -37,13 +37,13 @@ func (s *Server) openReplica() error {
 		return err
 	}
 
-	s.replica = &asReplica{Instance: replica.Instance{Shared: shared, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
+	s.replica = &replicaState{Instance: replica.Instance{Shared: shared, Log: o.Log, CatchUp: s.catchUp, Describe: s.replicaReport},
 		files: replica.Files{Shared: shared, Dir: o.Dir, Log: o.Log}}
-	if err := s.replica.files.Offer(ctx); err != nil {
+	if err := s.replica.files.Publish(ctx); err != nil {
 		return err
 	}
 
-	s.replica.files.Taken = s.readSharedFiles
+	s.replica.files.OnUpdated = s.readSharedFiles
 	o.Plane, err = datadir.Load(o.Dir)
 	return err
 }
@@ -52,7 +52,7 @@ func (s *Server) openReplica() error {
 func (s *Server) readSharedFiles() {
 	p, err := datadir.Load(s.opts.Dir)
 	if err == nil {
-		s.url.Hold(p)
+		s.url.StagePlane(p)
 		err = s.authority.load()
 	}
 	if err != nil {
@@ -65,27 +65,27 @@ func (s *Server) readSharedFiles() {
 
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
-	s.replica.unloaded = err
+	s.replica.reloadErr = err
 }
 
-// offerFiles publishes local changes to the shared files, so that the other replicas get them.
-func (s *Server) offerFiles() {
+// publishFiles publishes local changes to the shared files, so that the other replicas get them.
+func (s *Server) publishFiles() {
 	if s.replica == nil {
 		return
 	}
-	if err := s.replica.files.Offer(context.Background()); err != nil {
+	if err := s.replica.files.Publish(context.Background()); err != nil {
 		s.opts.Log.Error("cannot share the files with the other replicas yet", "error", err.Error())
 	}
 	s.readSharedFiles()
 }
 
-// relogin reads the password of the database again. It does nothing unless the store is PostgreSQL.
-func (s *Server) relogin() {
+// reloadDatabaseLogin reads the password of the database again. It does nothing unless the store is PostgreSQL.
+func (s *Server) reloadDatabaseLogin() {
 	shared, ok := s.store.(*postgres.Store)
 	if !ok {
 		return
 	}
-	if err := datadir.Relogin(context.Background(), s.opts.Dir, shared); err != nil {
+	if err := datadir.ReloadDSN(context.Background(), s.opts.Dir, shared); err != nil {
 		s.opts.Log.Error("cannot reload the connection string, keeping the previous one", "error", err.Error())
 		return
 	}
@@ -93,8 +93,8 @@ func (s *Server) relogin() {
 }
 
 func (s *Server) catchUp(ctx context.Context) error {
-	s.watch.Receipt(ctx) // judges the previous one; after an error, the next round does
-	if err := s.replica.files.Follow(ctx); err != nil {
+	s.rollbackDetector.Receipt(ctx) // judges the previous one; after an error, the next round does
+	if err := s.replica.files.Pull(ctx); err != nil {
 		return err
 	}
 	for _, e := range s.engines {
@@ -105,14 +105,14 @@ func (s *Server) catchUp(ctx context.Context) error {
 	return s.replica.tickets.Rotate(ctx, s.replica.Shared, time.Now())
 }
 
-func (s *Server) describe() admin.Replica {
+func (s *Server) replicaReport() admin.Replica {
 	o := s.opts
 	given := map[bool]string{true: "set", false: "not set"}
-	r := admin.Replica{Name: o.Replica, Version: o.Version, StartedAt: wire.Time{Time: s.started}, Accepts: map[string][]int64{}, Waiting: []string{},
+	r := admin.Replica{Name: o.Replica, Version: o.Version, StartedAt: wire.Time{Time: s.startedAt}, Accepts: map[string][]int64{}, Waiting: []string{},
 		Settings: map[string]string{
 			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLifetime.String(),
 			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
-			"check-rate": fmt.Sprint(o.CheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
+			"check-rate": fmt.Sprint(o.CheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.NotifyProgram != ""],
 		}}
 
 	for _, e := range s.engines {
@@ -127,42 +127,42 @@ func (s *Server) describe() admin.Replica {
 	}
 
 	if s.sink != nil {
-		r.AuditCopied = new(s.sink.Copied())
+		r.AuditCopied = new(s.sink.CopiedSeq())
 		if err := s.sink.Err(); err != nil {
 			r.Waiting = append(r.Waiting, "its audit sink: "+err.Error())
 		}
 	}
 
-	if s.notifier != nil && s.notifier.Failure() != "" {
-		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.Failure())
+	if s.notifier != nil && s.notifier.LastSendError() != "" {
+		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.LastSendError())
 	}
-	if s.gate != nil && s.gate.Reverted() {
+	if s.gate != nil && s.gate.RecentlyReverted() {
 		r.Waiting = append(r.Waiting, waitsForGateSource)
 	}
 
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
 
-	if err := s.replica.unloaded; err != nil {
+	if err := s.replica.reloadErr; err != nil {
 		r.Waiting = append(r.Waiting, "a successful reload of the shared CA files ("+err.Error()+"); fix that error, then send SIGHUP")
 	}
 
 	return r
 }
 
-// join announces this replica to the others. Differing settings cause only a warning, because operators
+// joinReplicas announces this replica to the others. Differing settings cause only a warning, because operators
 // change settings one replica at a time.
-func (s *Server) join() error {
+func (s *Server) joinReplicas() error {
 	err := s.replica.Join(context.Background())
-	for _, d := range admin.Differences(s.replica.Replicas()) {
+	for _, d := range admin.SettingDifferences(s.replica.Replicas()) {
 		s.opts.Log.Warn("the replicas have different settings", "setting", d)
 	}
 	return err
 }
 
-// withdraw tells the other replicas not to wait for this one. Errors are ignored, because the others will
+// leaveReplicas tells the other replicas not to wait for this one. Errors are ignored, because the others will
 // notice anyway that it has stopped reporting.
-func (s *Server) withdraw() {
+func (s *Server) leaveReplicas() {
 	if s.replica == nil {
 		return
 	}
@@ -174,8 +174,8 @@ func (s *Server) withdraw() {
 	s.replica.Leave(ctx)
 }
 
-// uncopied returns an error if any replica's audit sink has not yet copied entry number seq.
-func (s *Server) uncopied(seq uint64) error {
+// checkSinksCopied returns an error if any replica's audit sink has not yet copied entry number seq.
+func (s *Server) checkSinksCopied(seq uint64) error {
 	if s.replica == nil {
 		return nil
 	}

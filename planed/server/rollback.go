@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/planed/restore"
 )
 
-// receiptKey returns the key for rollback.Watch. It is not in the store, so that reading the database reveals no secret.
+// receiptKey returns the key for rollback.Detector. It is not in the store, so that reading the database reveals no secret.
 func (s *Server) receiptKey() []byte {
 	if s.replica != nil {
-		return s.replica.Shared.Key("receipts")[:]
+		return s.replica.Shared.DeriveKey("receipts")[:]
 	}
 
 	path := filepath.Join(s.opts.Dir, datadir.FileReceiptKey)

@@ -48,8 +48,8 @@ import (
 )
 
 const (
-	drainFor   = 20 * time.Second
-	maxHeaders = 16 << 10
+	drainTimeout   = 20 * time.Second
+	maxHeaderBytes = 16 << 10
 )
 
 // Server is a running plane.
@@ -59,50 +59,50 @@ type Server struct {
 	api   *api.API
 	certs certificates
 	// authority is always set, even if the server certificate comes from --tls-cert.
-	authority  *authority
-	pagesCert  *fileCert // nil without --pages-tls-cert
-	expiry     *expirywarn.Watch
-	presented  datadir.Presented
-	sink       *audit.Sink
-	watch      *rollback.Watch
-	notifier   *notify.Notifier // nil without --notify
-	started    time.Time
-	conns      atomic.Int64
-	pacer      *checkinterval.Pacer
-	handshakes *handshakes
-	guard      *guard
-	gate       *gatetoken.Gate  // nil without --gate-token-file
-	gateEngine *rotation.Engine // nil if gate is nil
-	url        *signedconfig.URL
-	trust      *signedconfig.Trust
-	engines    []*rotation.Engine // one for each kind of material that can be rotated
-	replica    *asReplica         // nil unless the store is PostgreSQL
+	authority        *authority
+	pagesCert        *fileCert // nil without --pages-tls-cert
+	expiry           *expirywarn.Watch
+	presentedCerts   datadir.PresentedCerts
+	sink             *audit.Sink
+	rollbackDetector *rollback.Detector
+	notifier         *notify.Notifier // nil without --notify
+	startedAt        time.Time
+	openConns        atomic.Int64
+	pacer            *checkinterval.Pacer
+	handshakes       *handshakeLimiter
+	guard            *connGuard
+	gate             *gatetoken.Gate  // nil without --gate-token-file
+	gateEngine       *rotation.Engine // nil if gate is nil
+	url              *signedconfig.URL
+	trust            *signedconfig.Trust
+	engines          []*rotation.Engine // one for each kind of material that can be rotated
+	replica          *replicaState      // nil unless the store is PostgreSQL
 
 	public  *http.Server
 	mtls    *http.Server // nil without --mtls-listen
 	admin   *http.Server
 	metrics *http.Server // nil without --metrics-listen
 
-	listeners []net.Listener // all open listeners, kept for shutdown
-	serving   []func() error // one function per listener
-	ended     chan error     // receives the error if an HTTP server exits unexpectedly
-	wg        sync.WaitGroup
+	listeners  []net.Listener // all open listeners, kept for shutdown
+	serveFuncs []func() error // one function per listener
+	serveErr   chan error     // receives the error if an HTTP server exits unexpectedly
+	wg         sync.WaitGroup
 
-	sockets map[string]net.Listener // the listeners for machines and people, by address
-	pausing sync.Once
-	relieve func() // stops the temporary server that answers while the plane is paused
+	sockets          map[string]net.Listener // the listeners for machines and people, by address
+	pauseOnce        sync.Once
+	stopPausedServer func() // stops the temporary server that answers while the plane is paused
 }
 
 // certificates provides the certificate chain of the server.
 type certificates interface {
-	Certificate() (*tls.Certificate, error)
+	ServerCertificate() (*tls.Certificate, error)
 }
 
 // Start opens everything that a plane needs. If it returns an error, nothing stays
 // open.
 func Start(o *Options) (_ *Server, err error) {
-	s := &Server{opts: o, started: time.Now(), ended: make(chan error, 4+len(o.Listen)), sockets: map[string]net.Listener{}}
-	defer reportStart(o.Log)()
+	s := &Server{opts: o, startedAt: time.Now(), serveErr: make(chan error, 4+len(o.Listen)), sockets: map[string]net.Listener{}}
+	defer extendStartTimeout(o.Log)()
 	defer func() {
 		if err == nil {
 			return
@@ -151,7 +151,7 @@ func Start(o *Options) (_ *Server, err error) {
 		s.listeners = append(s.listeners, mtls)
 	}
 
-	s.watch = &rollback.Watch{Store: s.store, Key: s.receiptKey(), Log: o.Log}
+	s.rollbackDetector = &rollback.Detector{Store: s.store, Key: s.receiptKey(), Log: o.Log}
 	if err = s.openSink(); err != nil {
 		return nil, err
 	}
@@ -179,17 +179,17 @@ func Start(o *Options) (_ *Server, err error) {
 
 	if s.replica != nil {
 		instance = &s.replica.Instance
-		election, formKey, ready = &replica.Election{Instance: instance, Name: "notify"}, instance.Shared.Key("forms"), instance.Ready
-		if err = s.join(); err != nil {
+		election, formKey, ready = &replica.Election{Instance: instance, Name: "notify"}, instance.Shared.DeriveKey("forms"), instance.Ready
+		if err = s.joinReplicas(); err != nil {
 			return nil, err
 		}
 		shared.SetServing(ready)
 	}
 
-	if o.Notify != "" {
-		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.url.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Election: election, Expiry: s.expiry,
-			Grouped: o.NotifyGroup, HasDatabase: ready,
+	if o.NotifyProgram != "" {
+		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, StateFile: filepath.Join(o.Dir, datadir.FileNotified),
+			URL: s.url.Current, Send: notify.Program(o.NotifyProgram).Send, Log: o.Log, Election: election, ExpiryWatch: s.expiry,
+			GroupAllKinds: o.NotifyGroup, HasDatabase: ready,
 			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
 			return nil, err
@@ -199,7 +199,7 @@ func Start(o *Options) (_ *Server, err error) {
 	s.api = api.New(api.Config{
 		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Replica: instance,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
-		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLifetime: o.CertificateLifetime,
+		MachineCA: s.authority, MTLSURL: o.MTLSURL, CertificateLifetime: o.CertificateLifetime,
 		Pages: web.New(web.Config{
 			Store:        s.store,
 			Policy:       o.Policy,
@@ -211,21 +211,25 @@ func Start(o *Options) (_ *Server, err error) {
 			Key:          formKey,
 			Ready:        ready,
 			Expiry:       s.expiry,
-			Server:       func(ctx context.Context, by machine.By) (wire.Overview, error) { return s.api.ServerOverview(ctx, by) },
-			Deciding:     func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) },
+			ServerOverview: func(ctx context.Context, by machine.Requester) (wire.Overview, error) {
+				return s.api.ServerOverview(ctx, by)
+			},
+			DecisionDelay: func(session secret.Digest, who store.Principal) time.Duration {
+				return s.api.ChargeAdmission(session, who)
+			},
 		}).Handlers(),
-		PagesURL:     o.PagesURL,
-		Restored:     restoremark.Open(o.Dir),
-		Rollback:     s.watch,
-		AddHostFacts: s.addHostFacts,
-		Expiry:       s.expiry,
-		Refused:      s.pacer.Refused,
-		NextCheckIn:  nextCheckIn,
-		Keep:         func() bool { return s.conns.Load() <= o.KeepConnections },
+		PagesURL:      o.PagesURL,
+		RestoreMark:   restoremark.Open(o.Dir),
+		RollbackWatch: s.rollbackDetector,
+		AddHostFacts:  s.addHostFacts,
+		ExpiryWatch:   s.expiry,
+		OnCheckInShed: s.pacer.RecordRefusal,
+		OnOwnInterval: keepOpenForInterval,
+		KeepAlive:     func() bool { return s.openConns.Load() <= o.KeepConnections },
 	})
 
 	for _, e := range s.engines {
-		s.api.Rotate(e)
+		s.api.RegisterRotation(e)
 	}
 
 	if err = s.listen(mtls); err != nil {
@@ -262,21 +266,21 @@ func listenTCP(addr, flag string) (net.Listener, error) {
 func (s *Server) listen(mtls net.Listener) error {
 	o := s.opts
 	errorLog := log.New(redact.Writer{W: &httpLog{log: o.Log}}, "", 0)
-	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, interval: o.Policy.Longest})
-	s.guard.most, s.guard.shed = maxConns(o.KeepConnections), s.api.ShedConnection
-	s.handshakes = newHandshakes(s.guard.most, s.api.ShedConnection)
+	s.guard = newGuard(connTimeouts{firstRequest: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, checkInInterval: o.Policy.LongestInterval})
+	s.guard.maxWeight, s.guard.onShed = maxConns(o.KeepConnections), s.api.RecordShedConnection
+	s.handshakes = newHandshakes(s.guard.maxWeight, s.api.RecordShedConnection)
 
 	s.public = &http.Server{ // without time-outs, because the guard closes slow connections
 		Handler:        s.api.Handler(),
-		MaxHeaderBytes: maxHeaders,
+		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       errorLog,
-		ConnState:      s.count,
+		ConnState:      s.trackConnState,
 		ConnContext:    withConnection,
-		Protocols:      http1(),
+		Protocols:      http1Only(),
 		TLSConfig: &tls.Config{
 			MinVersion:         tls.VersionTLS13,
-			GetCertificate:     s.present,
-			GetConfigForClient: s.greet,
+			GetCertificate:     s.selectCertificate,
+			GetConfigForClient: s.routeClientHello,
 		},
 	}
 
@@ -285,9 +289,9 @@ func (s *Server) listen(mtls net.Listener) error {
 		s.metrics = &http.Server{
 			Handler:        s.api.MetricsHandler(),
 			ErrorLog:       errorLog,
-			MaxHeaderBytes: maxHeaders,
-			ConnState:      s.guard.changed,
-			Protocols:      http1(),
+			MaxHeaderBytes: maxHeaderBytes,
+			ConnState:      s.guard.onStateChange,
+			Protocols:      http1Only(),
 		}
 
 		if o.MetricsRemote {
@@ -298,61 +302,61 @@ func (s *Server) listen(mtls net.Listener) error {
 		if err != nil {
 			return err
 		}
-		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
+		s.addListener(m, func() error { return s.metrics.Serve(s.guard.wrapListener(m)) })
 	}
 
 	if s.replica != nil {
-		s.replica.tickets.Use(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
+		s.replica.tickets.Configure(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
 
 	if mtls != nil {
 		s.mtls = s.newMachineServer(s.public)
-		s.serving = append(s.serving, func() error { return s.mtls.ServeTLS(s.guard.listen(mtls), "", "") })
+		s.serveFuncs = append(s.serveFuncs, func() error { return s.mtls.ServeTLS(s.guard.wrapListener(mtls), "", "") })
 	}
 
 	if l := o.Listener; l != nil {
-		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
+		s.addListener(l, func() error { return s.public.ServeTLS(s.guard.wrapListener(l), "", "") })
 		return nil
 	}
 
 	for _, addr := range o.Listen {
-		l, err := s.listenKept(addr, "--listen")
+		l, err := s.listenOrReuse(addr, "--listen")
 		if err != nil {
 			return err
 		}
-		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
+		s.addListener(l, func() error { return s.public.ServeTLS(s.guard.wrapListener(l), "", "") })
 	}
 
-	s.admin = &http.Server{Handler: admin.Handler(s), ReadHeaderTimeout: 10 * time.Second, ErrorLog: errorLog, MaxHeaderBytes: maxHeaders}
+	s.admin = &http.Server{Handler: admin.Handler(s), ReadHeaderTimeout: 10 * time.Second, ErrorLog: errorLog, MaxHeaderBytes: maxHeaderBytes}
 	a, err := admin.Listen(o.Dir, datadir.FileSocket)
 	if err != nil {
 		return err
 	}
-	s.attach(a, func() error { return s.admin.Serve(a) })
+	s.addListener(a, func() error { return s.admin.Serve(a) })
 	return nil
 }
 
-func (s *Server) attach(l net.Listener, serve func() error) {
-	s.listeners, s.serving = append(s.listeners, l), append(s.serving, serve)
+func (s *Server) addListener(l net.Listener, serve func() error) {
+	s.listeners, s.serveFuncs = append(s.listeners, l), append(s.serveFuncs, serve)
 }
 
-// http1 allows only HTTP/1.1. A check-in is a single request, so multiplexing would not help. HTTP/2 also uses
+// http1Only allows only HTTP/1.1. A check-in is a single request, so multiplexing would not help. HTTP/2 also uses
 // more memory per idle connection, and would let stream floods bypass the connection guard. Setting NextProtos
 // in the TLS configuration is not enough, because net/http adds its own.
-func http1() *http.Protocols {
+func http1Only() *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
 	return p
 }
 
-// count counts the open connections and passes their state to the guard.
-func (s *Server) count(c net.Conn, st http.ConnState) {
-	s.guard.changed(c, st)
+// trackConnState counts the open connections and passes their state to the guard.
+func (s *Server) trackConnState(c net.Conn, st http.ConnState) {
+	s.guard.onStateChange(c, st)
 	switch st {
 	case http.StateNew:
-		s.conns.Add(1)
+		s.openConns.Add(1)
 	case http.StateClosed, http.StateHijacked:
-		s.conns.Add(-1)
+		s.openConns.Add(-1)
 	}
 }
 
@@ -361,8 +365,8 @@ func (s *Server) count(c net.Conn, st http.ConnState) {
 func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	o := s.opts
 	work, endWork := context.WithCancel(context.Background())
-	for _, f := range s.serving {
-		s.serve(f)
+	for _, f := range s.serveFuncs {
+		s.startServing(f)
 	}
 
 	s.wg.Go(func() { s.guard.run(work) })
@@ -370,7 +374,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	s.wg.Go(func() { s.recordOutages(work) })
 	s.wg.Go(func() { s.logExpiring(work) })
 	for _, e := range s.engines {
-		s.wg.Go(func() { e.Run(store.Urgent(work)) })
+		s.wg.Go(func() { e.Run(store.WithUrgency(work)) })
 	}
 
 	if s.sink != nil {
@@ -401,10 +405,10 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	o.Log.Info("serving", "url", o.Plane.URL, "version", o.Version, "machines", s.store.CountMachines())
 	daemon.SdNotify(false, daemon.SdNotifyReady)
 
-	err := s.attend(ctx, hup)
+	err := s.runEventLoop(ctx, hup)
 
 	if errors.Is(err, ErrPaused) {
-		s.standIn()
+		s.serveWhilePaused()
 	} else {
 		daemon.SdNotify(false, daemon.SdNotifyStopping)
 	}
@@ -415,12 +419,12 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		s.public.SetKeepAlivesEnabled(false)
 		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
 		defer cancel()
-		if err = s.attend(delay, hup); errors.Is(err, ErrPaused) {
+		if err = s.runEventLoop(delay, hup); errors.Is(err, ErrPaused) {
 			err = nil // ignore the request to pause, since the plane is shutting down
 		}
 	}
 
-	drain, cancel := context.WithTimeout(context.Background(), drainFor)
+	drain, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 
 	for _, srv := range []*http.Server{s.public, s.mtls, s.admin, s.metrics} {
@@ -428,14 +432,14 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 			continue
 		}
 		if e := srv.Shutdown(drain); e != nil {
-			o.Log.Warn("some requests did not finish in time", "after", drainFor.String())
+			o.Log.Warn("some requests did not finish in time", "after", drainTimeout.String())
 			srv.Close()
 		}
 	}
 
 	endWork()
 	s.wg.Wait()
-	s.withdraw()
+	s.leaveReplicas()
 	durable.Remove(filepath.Join(o.Dir, datadir.FileSocket))
 	if e := s.store.Close(); e != nil {
 		err = errors.Join(err, fmt.Errorf("cannot close the store: %w", e))
@@ -445,17 +449,17 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	return err
 }
 
-func (s *Server) serve(f func() error) {
+func (s *Server) startServing(f func() error) {
 	s.wg.Go(func() {
 		if err := f(); !errors.Is(err, http.ErrServerClosed) {
-			s.ended <- err
+			s.serveErr <- err
 		}
 	})
 }
 
-// attend reloads the files on SIGHUP, reports to the systemd watchdog and does periodic work,
+// runEventLoop reloads the files on SIGHUP, reports to the systemd watchdog and does periodic work,
 // until ctx ends or a listener fails.
-func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
+func (s *Server) runEventLoop(ctx context.Context, hup <-chan os.Signal) error {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
 
@@ -470,7 +474,7 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case err := <-s.ended:
+		case err := <-s.serveErr:
 			if errors.Is(err, ErrPaused) {
 				return err
 			}
@@ -478,7 +482,7 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 		case <-hup:
 			s.reload()
 		case <-sweep.C:
-			s.api.Sweep()
+			s.api.SweepExpired()
 			if s.sink != nil && s.sink.Err() != nil {
 				s.opts.Log.Error("cannot copy the audit log", "to", s.opts.AuditSink, "error", s.sink.Err())
 			}
@@ -491,7 +495,7 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 // reload reads the files again on SIGHUP. If a file cannot be read, its previous
 // content stays in use.
 func (s *Server) reload() {
-	s.relogin()
+	s.reloadDatabaseLogin()
 	if s.sink != nil {
 		s.sink.Reopen()
 	}
@@ -500,7 +504,7 @@ func (s *Server) reload() {
 		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {
 		s.opts.Log.Info("certificate authority reloaded")
-		s.offerFiles()
+		s.publishFiles()
 	}
 
 	s.reloadEngines()

@@ -23,7 +23,7 @@ import (
 func newPlane(t *testing.T) *Options {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
-	made, err := datadir.Init(t.Context(), datadir.Options{Dir: dir, URL: "https://localhost", Owner: "dana", Now: time.Now()})
+	made, err := datadir.Init(t.Context(), datadir.InitOptions{Dir: dir, URL: "https://localhost", Owner: "dana", Now: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,23 +87,23 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	}
 
 	s.guard.mu.Lock()
-	s.guard.most = 16
+	s.guard.maxWeight = 16
 	s.guard.mu.Unlock()
 
 	first := open()
 	scrape() // the plane accepts connections in order, so it has accepted `first` when scrape() returns
-	s.guard.round()
+	s.guard.closeTimedOut()
 	for range 16 {
 		open()
 	}
 	isClosed("the oldest of 17 connections", first)
 
-	s.guard.round() // the next connection is now younger than the others, so it is not closed to make room
+	s.guard.closeTimedOut() // the next connection is now younger than the others, so it is not closed to make room
 	slow := open()
 	io.WriteString(slow, "GET /metrics HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")
 	scrape()
-	for range 2 + s.guard.limits.first/guardInterval {
-		s.guard.round()
+	for range 2 + s.guard.limits.firstRequest/guardInterval {
+		s.guard.closeTimedOut()
 	}
 	isClosed("a connection without a complete request", slow)
 }

@@ -31,7 +31,7 @@ func (s *Server) openSink() error {
 		return err
 	}
 
-	last := s.sink.Last()
+	last := s.sink.LastEntryAtOpen()
 	if last.Hash == "" {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (s *Server) openSink() error {
 			WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", path)
 	}
 
-	contained, err := rollback.Contains(ctx, s.store, audit.Head(last))
+	contained, err := rollback.LogContains(ctx, s.store, audit.Head(last))
 	if err == nil && !contained {
 		s.sink.StartOver(ctx, auditSource{s}, head) // after an error, Sink.Run tries again and reports it
 	}
@@ -58,23 +58,23 @@ func (s *Server) openSink() error {
 // auditSource provides the audit log of the store to a sink.
 type auditSource struct{ *Server }
 
-func (a auditSource) After(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
+func (a auditSource) EntriesAfter(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
 	changed := a.store.AuditChanged() // subscribe before reading, so that no new entry is missed
 	doc, err := a.store.Audit(ctx, store.AuditFilter{After: seq, Limit: 200})
 	return doc, changed, err
 }
 
-// SetAside records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
+// SetSinkFileAside records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
 // epoch, so a file from before a restore raises no alarm.
-func (a auditSource) SetAside(ctx context.Context, last wire.AuditEntry) error {
+func (a auditSource) SetSinkFileAside(ctx context.Context, last wire.AuditEntry) error {
 	path, err := filepath.Abs(a.opts.AuditSink)
 	if err != nil {
 		return err
 	}
 
-	aside := restore.FreeName(path + ".before-restore")
+	aside := restore.UnusedPath(path + ".before-restore")
 	if isOwn := !last.At.Before(a.opts.Plane.CreatedAt.Time); isOwn { // an earlier plane on this host may have left the file
-		if err := a.watch.Note(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
+		if err := a.rollbackDetector.RecordEvidence(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
 			return err
 		}
 	}

@@ -21,7 +21,7 @@ import (
 func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 	o := newPlane(t)
 	o.GateFile = filepath.Join(o.Dir, "gate")
-	must(t, gatetoken.Make(o.GateFile, 1))
+	must(t, gatetoken.CreateFile(o.GateFile, 1))
 	o.RequireTouch = true
 	o.CertificateLifetime = time.Hour
 	must(t, restoremark.Open(o.Dir).Set(restoremark.State{Digest: secret.New("fi_").Digest().Hex()}))
@@ -31,8 +31,8 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 		"gate token":       a.Gate != nil,
 		"touch":            a.RequireTouch,
 		"certificate life": a.CertificateLifetime == time.Hour,
-		"restore lock":     errors.Is(a.Restored.CheckKey(""), restoremark.ErrRestored),
-		"receipts":         a.Rollback != nil && len(a.Rollback.Key) >= 16,
+		"restore lock":     errors.Is(a.RestoreMark.CheckKey(""), restoremark.ErrRestored),
+		"receipts":         a.RollbackWatch != nil && len(a.RollbackWatch.Key) >= 16,
 		"URL":              a.SignedURL != nil,
 		"roots":            a.Trust != nil,
 	} {
@@ -94,7 +94,7 @@ func TestMoveRequiresStatementForThisPlane(t *testing.T) { // R26
 	o := newPlane(t)
 	s := startServer(t, o)
 	for plane, want := range map[string]bool{o.Plane.URL: true, "https://other.example": false} {
-		if err := s.url.Check(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
+		if err := s.url.CheckRotation(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
 			t.Errorf("%s: got %v", plane, err)
 		}
 	}

@@ -17,9 +17,9 @@ import (
 // startReportInterval is how often a starting plane asks systemd for more time.
 const startReportInterval = 5 * time.Second
 
-// reportStart keeps extending systemd's startup timeout until "done" is called. Letting the startup time out
+// extendStartTimeout keeps extending systemd's startup timeout until "done" is called. Letting the startup time out
 // would not help, because the restarted plane would have to read the same slow disk again.
-func reportStart(log hclog.Logger) (done func()) {
+func extendStartTimeout(log hclog.Logger) (done func()) {
 	var wg sync.WaitGroup
 	ended, began := make(chan struct{}), time.Now()
 	wg.Go(func() {
@@ -45,7 +45,7 @@ func reportStart(log hclog.Logger) (done func()) {
 func (s *Server) retryWhileBusy(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
-		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // for a replica, Await retries the whole startup
+		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // for a replica, StartWhenReady retries the whole startup
 			return err
 		}
 		s.opts.Log.Warn("the store is slow; waiting for it")
@@ -57,8 +57,8 @@ func (s *Server) retryWhileBusy(ctx context.Context, step func(context.Context) 
 	}
 }
 
-// Await is like Start, but a replica waits for its database. If ctx ends meanwhile, Await returns nil, nil.
-func Await(ctx context.Context, o *Options) (*Server, error) {
+// StartWhenReady is like Start, but a replica waits for its database. If ctx ends meanwhile, StartWhenReady returns nil, nil.
+func StartWhenReady(ctx context.Context, o *Options) (*Server, error) {
 	for last := ""; ; {
 		s, err := Start(o)
 		if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile == "" ||

@@ -22,9 +22,9 @@ import (
 // wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.
 func (s *Server) wantsOwnCertificate(hello *tls.ClientHelloInfo) bool {
 	if compat.CannotNameRoot(hello.SupportedProtos) {
-		return s.presented == datadir.PresentedBoth
+		return s.presentedCerts == datadir.PresentedBoth
 	}
-	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().Answers)
+	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().MatchesHint)
 }
 
 // choosePresentedCertificates compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
@@ -39,14 +39,14 @@ func (s *Server) choosePresentedCertificates() error {
 	hasMachines := s.store.CountMachines() > 0
 	switch {
 	case o.CertFile == "":
-		s.presented = datadir.PresentedOwn
+		s.presentedCerts = datadir.PresentedOwn
 	case hasMachines && (last == datadir.PresentedOwn || last == datadir.PresentedBoth):
-		s.presented = datadir.PresentedBoth
+		s.presentedCerts = datadir.PresentedBoth
 	default:
-		s.presented = datadir.PresentedFile
+		s.presentedCerts = datadir.PresentedFile
 	}
 
-	if s.presented == last {
+	if s.presentedCerts == last {
 		return nil
 	}
 
@@ -57,12 +57,14 @@ func (s *Server) choosePresentedCertificates() error {
 
 	switch {
 	case !hasMachines:
-	case s.presented == datadir.PresentedBoth:
+	case s.presentedCerts == datadir.PresentedBoth:
 		o.Log.Warn("machines that have pinned the plane's root keep getting its own certificate, and not that of --tls-cert; to move them, run fleet rotate ca --to system")
-	case s.presented == datadir.PresentedFile && roots.Version > 0:
+	case s.presentedCerts == datadir.PresentedFile && roots.Version > 0:
 		o.Log.Warn("this plane has run without --tls-cert before; if older agents have pinned its root, they cannot connect until you have started the plane once without that flag")
-	case s.presented == datadir.PresentedOwn && last != datadir.PresentedUnknown:
-		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool { return !signedconfig.HoldsOwnRoot(roots, r.Holds(wire.MaterialTrust)) })
+	case s.presentedCerts == datadir.PresentedOwn && last != datadir.PresentedUnknown:
+		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool {
+			return !signedconfig.HoldsOwnRoot(roots, r.MaterialVersion(wire.MaterialTrust))
+		})
 		if err != nil {
 			return err
 		}
@@ -72,35 +74,35 @@ func (s *Server) choosePresentedCertificates() error {
 		}
 	}
 
-	if err := datadir.RecordPresented(o.Dir, s.presented); err != nil {
+	if err := datadir.RecordPresented(o.Dir, s.presentedCerts); err != nil {
 		o.Log.Error("cannot record which certificates the plane presents", "error", err.Error()) // a full disk must not prevent the start
 	}
 
 	return nil
 }
 
-// BehindOnRoots implements admin.Service.
-func (s *Server) BehindOnRoots(ctx context.Context) (admin.Machines, error) {
+// MachinesBehindOnRoots implements admin.Service.
+func (s *Server) MachinesBehindOnRoots(ctx context.Context) (admin.MachineSample, error) {
 	return behindOnRoots(ctx, s.store)
 }
 
-// BehindOnRoots implements admin.Maintenance.
-func (o Offline) BehindOnRoots(ctx context.Context) (admin.Machines, error) {
+// MachinesBehindOnRoots implements admin.Maintenance.
+func (o Offline) MachinesBehindOnRoots(ctx context.Context) (admin.MachineSample, error) {
 	return behindOnRoots(ctx, o.Store)
 }
 
-func behindOnRoots(ctx context.Context, st store.Store) (admin.Machines, error) {
+func behindOnRoots(ctx context.Context, st store.Store) (admin.MachineSample, error) {
 	roots, err := st.RotationState(ctx, wire.MaterialTrust)
-	if err != nil || roots.Given().IsZero() { // without a statement, no machine was sent to another root
-		return admin.Machines{}, err
+	if err != nil || roots.TargetStatement().IsZero() { // without a statement, no machine was sent to another root
+		return admin.MachineSample{}, err
 	}
-	if roots.Running() && signedconfig.HoldsOwnRoot(roots, roots.Target()) { // any machine may have just moved to the pending root
+	if roots.Running() && signedconfig.HoldsOwnRoot(roots, roots.TargetVersion()) { // any machine may have just moved to the pending root
 		return machinesWhere(ctx, st, func(*machine.Row) bool { return true })
 	}
-	return machinesWhere(ctx, st, func(r *machine.Row) bool { return r.Holds(wire.MaterialTrust) != roots.Target() })
+	return machinesWhere(ctx, st, func(r *machine.Row) bool { return r.MaterialVersion(wire.MaterialTrust) != roots.TargetVersion() })
 }
 
-func machinesWhere(ctx context.Context, st store.Store, matches func(*machine.Row) bool) (found admin.Machines, err error) {
+func machinesWhere(ctx context.Context, st store.Store, matches func(*machine.Row) bool) (found admin.MachineSample, err error) {
 	err = st.EachMachine(ctx, func(r *machine.Row) error {
 		if matches(r) {
 			found.Add(r.Name)

@@ -20,8 +20,8 @@ const partTimeout = 6 * time.Hour
 
 var programInUnit = regexp.MustCompile(`path=(\S+)`)
 
-// program returns the path of the unit's program.
-func (u unit) program(ctx context.Context) string {
+// programPath returns the path of the unit's program.
+func (u unit) programPath(ctx context.Context) string {
 	if found := programInUnit.FindStringSubmatch(u.property(ctx, "ExecStart")); found != nil && filepath.Base(found[1]) == string(u) {
 		return found[1]
 	}
@@ -61,13 +61,13 @@ func withDepotd(ctx context.Context, verb string, use func(*exec.Cmd) error) err
 		return err
 	}
 
-	cmd := commandAs(ctx, ownerOf(info), depotUnit.program(ctx), verb, "/proc/self/fd/3")
+	cmd := commandAs(ctx, ownerOf(info), depotUnit.programPath(ctx), verb, "/proc/self/fd/3")
 	cmd.ExtraFiles = []*os.File{dir}
 	return use(cmd)
 }
 
-// readFrom runs a command, and gives its output to read().
-func readFrom(cmd *exec.Cmd, read func(io.Reader) error) error {
+// runAndRead runs a command, and gives its output to read().
+func runAndRead(cmd *exec.Cmd, read func(io.Reader) error) error {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	stdout, err := cmd.StdoutPipe()
@@ -85,14 +85,14 @@ func readFrom(cmd *exec.Cmd, read func(io.Reader) error) error {
 	}
 
 	if err := cmd.Wait(); err != nil && (readErr == nil || stderr.Len() > 0) {
-		return partFailure(err, stderr.String())
+		return childError(err, stderr.String())
 	}
 
 	return readErr
 }
 
-// writeTo runs a command with the input that write() provides, and returns its output.
-func writeTo(cmd *exec.Cmd, write func(io.Writer) error) ([]byte, error) {
+// runWithInput runs a command with the input that write() provides, and returns its output.
+func runWithInput(cmd *exec.Cmd, write func(io.Writer) error) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
@@ -109,14 +109,14 @@ func writeTo(cmd *exec.Cmd, write func(io.Writer) error) ([]byte, error) {
 	writeErr := write(stdin)
 	stdin.Close()
 	if err := cmd.Wait(); err != nil {
-		return nil, partFailure(err, stderr.String())
+		return nil, childError(err, stderr.String())
 	}
 
 	return stdout.Bytes(), writeErr
 }
 
-// partFailure passes on the message and the hint of planed or depotd.
-func partFailure(err error, stderr string) error {
+// childError passes on the message and the hint of planed or depotd.
+func childError(err error, stderr string) error {
 	message, hint, _ := strings.Cut(strings.TrimSpace(stderr), "\nhint: ")
 	if message == "" {
 		return err

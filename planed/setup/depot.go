@@ -15,17 +15,17 @@ import (
 
 // These files are those of planed/setup/units/depotd.service.
 const (
-	depotSettings = "/etc/fleet-depot/settings"
-	depotSigners  = "/etc/fleet-depot/signers"
-	depotDir      = "/var/lib/fleet-depot"
-	depotIdentity = depotDir + "/identity.pem"
+	depotSettingsFile = "/etc/fleet-depot/settings"
+	depotSignersFile  = "/etc/fleet-depot/signers"
+	depotDir          = "/var/lib/fleet-depot"
+	depotIdentityFile = depotDir + "/identity.pem"
 )
 
 // formerListen is the setting with the addresses that the depot keeps serving after a move, separated by commas.
 const formerListen = "DEPOTD_FORMER_LISTEN"
 
-// setting returns the value of a variable in an EnvironmentFile of systemd, or "".
-func setting(file, name string) (value string) {
+// envFileValue returns the value of a variable in an EnvironmentFile of systemd, or "".
+func envFileValue(file, name string) (value string) {
 	for line := range strings.Lines(file) {
 		if rest, found := strings.CutPrefix(strings.TrimSpace(line), name+"="); found {
 			value = strings.Trim(rest, `"'`)
@@ -34,12 +34,12 @@ func setting(file, name string) (value string) {
 	return value
 }
 
-// withSetting returns the file with this value, and with all its other lines.
-func withSetting(file, name, value string) string {
-	if setting(file, name) == value {
+// withEnvFileValue returns the file with this value, and with all its other lines.
+func withEnvFileValue(file, name, value string) string {
+	if envFileValue(file, name) == value {
 		return file
 	}
-	others := slices.DeleteFunc(slices.Collect(strings.Lines(file)), func(line string) bool { return setting(line, name) != "" })
+	others := slices.DeleteFunc(slices.Collect(strings.Lines(file)), func(line string) bool { return envFileValue(line, name) != "" })
 	if value == "" {
 		return strings.Join(others, "")
 	}
@@ -55,33 +55,33 @@ func withLine(file, line string) string {
 
 // formerAddresses returns the addresses that the depot must keep serving besides the wanted one, because queued orders and
 // invitations contain the URL of their time. The settings are those before the move.
-func formerAddresses(settings string, was, want layout) []string {
-	former := strings.Split(setting(settings, formerListen), ",")
-	if was.depot != "" && !was.sharesPort() && portOf(was.depot) != portOf(want.depot) {
-		former = append(former, cmp.Or(setting(settings, "LISTEN"), ":"+depotPort))
+func formerAddresses(settings string, was, want urlLayout) []string {
+	former := strings.Split(envFileValue(settings, formerListen), ",")
+	if was.depotURL != "" && !was.sharesPort() && portOf(was.depotURL) != portOf(want.depotURL) {
+		former = append(former, cmp.Or(envFileValue(settings, "LISTEN"), ":"+depotPort))
 	}
 	return slices.DeleteFunc(former, func(address string) bool {
 		_, port, err := net.SplitHostPort(address)
-		return err != nil || port == portOf(want.depot) || port == portOf(want.plane)
+		return err != nil || port == portOf(want.depotURL) || port == portOf(want.planeURL)
 	})
 }
 
-func (s *server) startDepot(ctx context.Context) error {
-	settings, err := readFile(depotSettings)
+func (s *installer) startDepot(ctx context.Context) error {
+	settings, err := readFile(depotSettingsFile)
 	if err != nil {
 		return err
 	}
 
-	former := strings.Join(formerAddresses(settings, s.was, s.want), ",")
-	settings = withSetting(settings, formerListen, former)
-	if listen := s.want.listeners()[depotUnit]; listen != s.was.listeners()[depotUnit] || s.want.sharesPort() { // else the person's address stays
-		settings = withSetting(settings, "LISTEN", listen)
+	former := strings.Join(formerAddresses(settings, s.oldLayout, s.newLayout), ",")
+	settings = withEnvFileValue(settings, formerListen, former)
+	if listen := s.newLayout.listenAddrs()[depotUnit]; listen != s.oldLayout.listenAddrs()[depotUnit] || s.newLayout.sharesPort() { // else the person's address stays
+		settings = withEnvFileValue(settings, "LISTEN", listen)
 	}
-	if s.was.depot != s.want.depot {
-		settings = withSetting(settings, "URL", s.want.depot)
+	if s.oldLayout.depotURL != s.newLayout.depotURL {
+		settings = withEnvFileValue(settings, "URL", s.newLayout.depotURL)
 	}
 
-	if err := depotUnit.configure(ctx, depotSettings, settings); err != nil {
+	if err := depotUnit.writeSettings(ctx, depotSettingsFile, settings); err != nil {
 		return err
 	}
 
@@ -90,24 +90,24 @@ func (s *server) startDepot(ctx context.Context) error {
 		return err
 	}
 
-	if err := await(ctx, func() error { return s.findDepot(ctx, setting(settings, "LISTEN")) }); err != nil {
-		return depotUnit.failure(err)
+	if err := retryUntilStarted(ctx, func() error { return s.probeDepot(ctx, envFileValue(settings, "LISTEN")) }); err != nil {
+		return depotUnit.wrapFailure(err)
 	}
 
-	s.Say("depot", "%s at %s, as the service depotd with its own account", describeStarted(started), s.want.depot)
-	if s.was.depot != "" && s.was.depot != s.want.depot {
-		s.Say("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
+	s.ReportStep("depot", "%s at %s, as the service depotd with its own account", describeStarted(started), s.newLayout.depotURL)
+	if s.oldLayout.depotURL != "" && s.oldLayout.depotURL != s.newLayout.depotURL {
+		s.ReportStep("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.oldLayout.depotURL, s.newLayout.depotURL, s.depotPin)
 	}
 	if former != "" {
-		s.Say("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
-			former, formerListen, depotSettings)
+		s.ReportStep("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
+			former, formerListen, depotSettingsFile)
 	}
 
 	return nil
 }
 
-func (s *server) readDepotPin() error {
-	text, err := readFile(depotIdentity)
+func (s *installer) readDepotPin() error {
+	text, err := readFile(depotIdentityFile)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (s *server) readDepotPin() error {
 	}
 
 	if block == nil {
-		return fmt.Errorf("there is no certificate in %s", depotIdentity)
+		return fmt.Errorf("there is no certificate in %s", depotIdentityFile)
 	}
 
 	certificate, err := x509.ParseCertificate(block.Bytes)
@@ -130,13 +130,13 @@ func (s *server) readDepotPin() error {
 	return nil
 }
 
-// findDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
-func (s *server) findDepot(ctx context.Context, listen string) error {
+// probeDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
+func (s *installer) probeDepot(ctx context.Context, listen string) error {
 	if err := s.readDepotPin(); err != nil {
 		return err
 	}
 	if listen == "" {
 		listen = net.JoinHostPort("", depotPort)
 	}
-	return checkServer(ctx, listen, s.want.depot, s.depotPin)
+	return checkServer(ctx, listen, s.newLayout.depotURL, s.depotPin)
 }

@@ -28,7 +28,7 @@ const (
 	programTimeout = 3 * time.Minute
 	startTimeout   = time.Minute
 	connectTimeout = 5 * time.Second
-	maxFile        = 1 << 20
+	maxFileSize    = 1 << 20
 )
 
 // unit is the name of a service of systemd.
@@ -42,72 +42,72 @@ const (
 
 // property returns "" if systemd does not answer.
 func (u unit) property(ctx context.Context, name string) string {
-	value, _ := run(ctx, "systemctl", "show", "--value", "--property", name, string(u))
+	value, _ := runProgram(ctx, "systemctl", "show", "--value", "--property", name, string(u))
 	return value
 }
 
-func (u unit) active(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
+func (u unit) isActive(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
 
-// text returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
-func (u unit) text(ctx context.Context) (string, error) {
-	return run(ctx, "systemctl", "cat", string(u))
+// fileText returns the unit's file and its drop-ins. It has the credentials, which property cannot print.
+func (u unit) fileText(ctx context.Context) (string, error) {
+	return runProgram(ctx, "systemctl", "cat", string(u))
 }
 
-// control runs a verb of systemctl.
-func (u unit) control(ctx context.Context, verb string) error {
-	if _, err := run(ctx, "systemctl", verb, string(u)); err != nil {
-		return u.failure(err)
+// systemctl runs a verb of systemctl.
+func (u unit) systemctl(ctx context.Context, verb string) error {
+	if _, err := runProgram(ctx, "systemctl", verb, string(u)); err != nil {
+		return u.wrapFailure(err)
 	}
 	return nil
 }
 
 // start enables the unit and starts it. It returns false if the unit was running.
 func (u unit) start(ctx context.Context) (started bool, err error) {
-	if err := u.control(ctx, "enable"); err != nil || u.active(ctx) {
+	if err := u.systemctl(ctx, "enable"); err != nil || u.isActive(ctx) {
 		return false, err
 	}
-	u.control(ctx, "reset-failed") // this ends the limit on starts, and fails for a unit that never ran
-	return true, u.control(ctx, "restart")
+	u.systemctl(ctx, "reset-failed") // this ends the limit on starts, and fails for a unit that never ran
+	return true, u.systemctl(ctx, "restart")
 }
 
-// configure writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
+// writeSettings writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
 // the file, also after an interruption.
-func (u unit) configure(ctx context.Context, path, text string) error {
+func (u unit) writeSettings(ctx context.Context, path, text string) error {
 	if old, err := readFile(path); err != nil || old == text {
 		return err
 	}
-	if err := u.control(ctx, "stop"); err != nil {
+	if err := u.systemctl(ctx, "stop"); err != nil {
 		return err
 	}
-	if err := putFile(path, text); err != nil {
+	if err := writeOrRemoveFile(path, text); err != nil {
 		return err
 	}
 	return reloadUnits(ctx)
 }
 
 func reloadUnits(ctx context.Context) error {
-	_, err := run(ctx, "systemctl", "daemon-reload")
+	_, err := runProgram(ctx, "systemctl", "daemon-reload")
 	return err
 }
 
-func (u unit) failure(err error) error {
+func (u unit) wrapFailure(err error) error {
 	return fault.New(fault.Failure, fault.CodeFailure, "%s is not working: %w", u, err).
 		WithHint("to see why, run: journalctl -u %s -n 20\nthen run planed setup again", u)
 }
 
-// run returns the standard output of a program. Its error has what the program printed on standard error.
+// runProgram returns the standard output of a program. Its error has what the program printed on standard error.
 //
 // An interrupt does not stop the program. systemd would finish a killed systemctl's job anyway, and a failed query would make a
 // running service look stopped.
-func run(ctx context.Context, argv ...string) (string, error) {
+func runProgram(ctx context.Context, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of the terminal's signals
-	return output(cmd)
+	return commandOutput(cmd)
 }
 
-func output(cmd *exec.Cmd) (string, error) {
+func commandOutput(cmd *exec.Cmd) (string, error) {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -124,29 +124,29 @@ func exists(path string) bool {
 
 // readFile returns "" for a file that does not exist.
 func readFile(path string) (string, error) {
-	text, err := textfile.ReadFile(path, maxFile)
+	text, err := textfile.ReadFile(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
 	return string(text), err
 }
 
-// putFile writes a file that everybody may read, or removes it if the text is empty.
-func putFile(path, text string) error {
+// writeOrRemoveFile writes a file that everybody may read, or removes it if the text is empty.
+func writeOrRemoveFile(path, text string) error {
 	if text == "" {
 		return durable.Remove(path)
 	}
-	return putPublic(path, []byte(text), 0o644)
+	return writePublicFile(path, []byte(text), 0o644)
 }
 
-func putPublic(path string, content []byte, mode fs.FileMode) error {
+func writePublicFile(path string, content []byte, mode fs.FileMode) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(path, content, mode); err != nil {
 		return err
 	}
-	relabel(path)
+	restoreSELinuxLabel(path)
 	return os.Chmod(path, mode) // whatever the umask is
 }
 
@@ -160,7 +160,7 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	relabel(dir)
+	restoreSELinuxLabel(dir)
 	return os.Chmod(dir, 0o755)
 }
 
@@ -194,8 +194,8 @@ func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...st
 	return errors.New("a different server responds at that address")
 }
 
-// await calls try() until it succeeds, and otherwise returns its last error after startTimeout.
-func await(ctx context.Context, try func() error) error {
+// retryUntilStarted calls try() until it succeeds, and otherwise returns its last error after startTimeout.
+func retryUntilStarted(ctx context.Context, try func() error) error {
 	deadline := time.Now().Add(startTimeout)
 	for {
 		err := try()
@@ -215,10 +215,10 @@ func isSELinuxEnforcing() bool {
 	return strings.TrimSpace(string(mode)) == "1"
 }
 
-// relabel gives a file the SELinux label that the policy lists for its path. A new file only inherits its directory's label,
+// restoreSELinuxLabel gives a file the SELinux label that the policy lists for its path. A new file only inherits its directory's label,
 // with which systemd may not load a unit or start a program.
-func relabel(path string) {
+func restoreSELinuxLabel(path string) {
 	if exists("/sys/fs/selinux/enforce") {
-		run(context.Background(), "restorecon", path) // if this fails, the service's own error explains the problem
+		runProgram(context.Background(), "restorecon", path) // if this fails, the service's own error explains the problem
 	}
 }

@@ -35,7 +35,7 @@ type hostFile struct {
 
 // settingsFiles returns the paths of the files that only root chooses. Some may not exist.
 func settingsFiles(ctx context.Context) []string {
-	paths := []string{depotSettings, depotSigners}
+	paths := []string{depotSettingsFile, depotSignersFile}
 	for _, name := range []string{"planed.service", "depotd.service", backupService, string(backupTimer)} {
 		dropIns, _ := filepath.Glob("/etc/systemd/system/" + name + ".d/*.conf") // the pattern is valid
 		paths = slices.Concat(paths, dropIns, []string{"/etc/systemd/system/" + name})
@@ -49,7 +49,7 @@ func settingsFiles(ctx context.Context) []string {
 func readAs(ctx context.Context, account *syscall.Credential, path string) (content []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
-	err = readFrom(commandAs(ctx, account, "cat", "--", path), func(r io.Reader) (err error) {
+	err = runAndRead(commandAs(ctx, account, "cat", "--", path), func(r io.Reader) (err error) {
 		content, err = io.ReadAll(io.LimitReader(r, maxHostFile+1))
 		if len(content) > maxHostFile {
 			return fmt.Errorf("%s is too large (limit %d MiB)", path, maxHostFile>>20)
@@ -81,37 +81,37 @@ func saveHostFiles(ctx context.Context, w *backup.Writer, paths []string, plane 
 			return nil, err
 		}
 
-		saved = append(saved, hostFile{Path: path, Mode: modeWithin(path, info.Mode().Perm()), ForPlane: plane != nil,
+		saved = append(saved, hostFile{Path: path, Mode: effectiveMode(path, info.Mode().Perm()), ForPlane: plane != nil,
 			OfPlane: isOfPlane(path), DirOfPlane: isOfPlane(filepath.Dir(path))})
 	}
 
 	return saved, nil
 }
 
-// anyAlong reports whether a file, or a directory above it, exists and matches. It also looks where links lead.
-func anyAlong(path string, matches func(os.FileInfo) bool) bool {
+// anyPathComponent reports whether a file, or a directory above it, exists and matches. It also looks where links lead.
+func anyPathComponent(path string, matches func(os.FileInfo) bool) bool {
 	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
 		if info, err := os.Stat(path); err == nil && matches(info) {
 			return true
 		}
-		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && anyAlong(target, matches) {
+		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && anyPathComponent(target, matches) {
 			return true
 		}
 	}
 	return false
 }
 
-// isOnlyRoots reports whether no other account can change what a path leads to.
-func isOnlyRoots(path string) bool {
-	return !anyAlong(path, func(info os.FileInfo) bool {
+// isControlledOnlyByRoot reports whether no other account can change what a path leads to.
+func isControlledOnlyByRoot(path string) bool {
+	return !anyPathComponent(path, func(info os.FileInfo) bool {
 		owner := ownerOf(info)
 		return owner.Uid != 0 || info.Mode()&0o002 != 0 || (info.Mode()&0o020 != 0 && owner.Gid != 0)
 	})
 }
 
-// modeWithin gives a file the protection of its directories, which a restore creates for everybody.
-func modeWithin(path string, mode fs.FileMode) fs.FileMode {
-	if anyAlong(path, func(info os.FileInfo) bool { return info.IsDir() && info.Mode()&0o001 == 0 }) {
+// effectiveMode gives a file the protection of its directories, which a restore creates for everybody.
+func effectiveMode(path string, mode fs.FileMode) fs.FileMode {
+	if anyPathComponent(path, func(info os.FileInfo) bool { return info.IsDir() && info.Mode()&0o001 == 0 }) {
 		return mode &^ 0o007
 	}
 	return mode
@@ -120,14 +120,14 @@ func modeWithin(path string, mode fs.FileMode) fs.FileMode {
 // restoreSettings comes before restoreOptionFiles, because a setting can name the plane's account.
 func (r *restoration) restoreSettings(ctx context.Context) error {
 	var moved []string // the old host can have had the package, and this one the archive
-	for u, old := range r.saved.Programs {
+	for u, old := range r.manifest.Programs {
 		if !exists(old) {
-			moved = append(moved, "ExecStart="+old, "ExecStart="+u.program(ctx))
+			moved = append(moved, "ExecStart="+old, "ExecStart="+u.programPath(ctx))
 		}
 	}
 
 	err := r.eachHostFile(false, func(f hostFile, content []byte) error {
-		return putPublic(f.Path, []byte(strings.NewReplacer(moved...).Replace(string(content))), f.Mode.Perm())
+		return writePublicFile(f.Path, []byte(strings.NewReplacer(moved...).Replace(string(content))), f.Mode.Perm())
 	})
 	if err != nil {
 		return err
@@ -141,23 +141,23 @@ func (r *restoration) restoreOptionFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.place(ctx, content, account) })
+	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.install(ctx, content, account) })
 }
 
 // eachHostFile skips a file that the host has, because that is newer, or a person's correction after a first attempt.
 func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) error) error {
-	for _, f := range r.saved.Files {
+	for _, f := range r.manifest.Files {
 		if f.ForPlane != forPlane {
 			continue
 		}
 
-		content, err := r.archive.Read(hostPart+f.Path, maxHostFile)
+		content, err := r.archive.ReadFile(hostPart+f.Path, maxHostFile)
 		if err != nil {
 			return err
 		}
 
 		if exists(f.Path) {
-			r.Say("options", "kept this host's %s", f.Path)
+			r.ReportStep("options", "kept this host's %s", f.Path)
 			continue
 		}
 
@@ -165,14 +165,14 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 			return fault.Of(fmt.Errorf("cannot restore %s: %w", f.Path, err)).
 				WithHint("if the plane needs that file, extract it with --unpack, copy it into place, and run this command again")
 		}
-		r.Say("options", "restored %s", f.Path)
+		r.ReportStep("options", "restored %s", f.Path)
 	}
 
 	return nil
 }
 
-// place gives the file its name only after its owner. It gets the plane's group, because this host may lack its former one.
-func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Credential) error {
+// install gives the file its name only after its owner. It gets the plane's group, because this host may lack its former one.
+func (f hostFile) install(ctx context.Context, content []byte, plane *syscall.Credential) error {
 	dir := filepath.Dir(f.Path)
 	if f.DirOfPlane && !f.ChosenByPlane {
 		if err := makeDirFor(plane, dir); err != nil {
@@ -180,11 +180,11 @@ func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Cred
 		}
 	}
 
-	if f.ChosenByPlane || !isOnlyRoots(dir) {
+	if f.ChosenByPlane || !isControlledOnlyByRoot(dir) {
 		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"; sync "$1"`
 		cmd := commandAs(ctx, plane, "sh", "-ec", write, "sh", dir, f.Path, fmt.Sprintf("%o", f.Mode.Perm()))
 		cmd.Stdin = bytes.NewReader(content)
-		_, err := output(cmd)
+		_, err := commandOutput(cmd)
 		return err
 	}
 
@@ -213,7 +213,7 @@ func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Cred
 
 // makeDirFor creates a private directory of an account, unless it exists, or another account than root could redirect it.
 func makeDirFor(account *syscall.Credential, dir string) error {
-	if exists(dir) || !isOnlyRoots(dir) {
+	if exists(dir) || !isControlledOnlyByRoot(dir) {
 		return nil
 	}
 	if err := makeDir(filepath.Dir(dir)); err != nil {

@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	// ownerInvite has the plane's half of the latest invitation for an owner.
-	ownerInvite = PlaneDir + "/owner.invite"
-	// keepsFor is how long an invitation must still be valid for a repeated run to keep it.
-	keepsFor = time.Hour
+	// ownerInviteFile has the plane's half of the latest invitation for an owner.
+	ownerInviteFile = PlaneDir + "/owner.invite"
+	// minInvitationValidity is how long an invitation must still be valid for a repeated run to keep it.
+	minInvitationValidity = time.Hour
 )
 
 // readInvitation returns the invitation in the file of the options. Its Servers is nil if there is no file.
-func (s *server) readInvitation() (invitation.Invitation, error) {
+func (s *installer) readInvitation() (invitation.Invitation, error) {
 	text, err := readFile(s.InviteFile)
 	if text == "" || err != nil {
 		return invitation.Invitation{}, err
@@ -43,7 +43,7 @@ func (s *server) readInvitation() (invitation.Invitation, error) {
 	return found, nil
 }
 
-func (s *server) checkInviteFile(context.Context) error {
+func (s *installer) checkInviteFile(context.Context) error {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(s.InviteFile))
 	if err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
@@ -56,10 +56,10 @@ func (s *server) checkInviteFile(context.Context) error {
 	return err
 }
 
-// invite writes the invitation, and returns false if none is needed.
-func (s *server) invite(ctx context.Context) (bool, error) {
-	if isRestored() {
-		s.Say("invitation",
+// issueInvitation writes the invitation, and returns false if none is needed.
+func (s *installer) issueInvitation(ctx context.Context) (bool, error) {
+	if isRestorePending() {
+		s.ReportStep("invitation",
 			"the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
@@ -70,7 +70,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 	}
 
 	if used && !s.NewInvitation {
-		s.Say("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
+		s.ReportStep("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
 		return false, nil
 	}
 
@@ -79,7 +79,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
 	}
 
-	signers, err := readFile(depotSigners)
+	signers, err := readFile(depotSignersFile)
 	if err != nil {
 		return false, err
 	}
@@ -89,7 +89,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
-	atDepot, isCurrent := findCurrent(invited, signers)
+	atDepot, isCurrent := findUsableInvitation(invited, signers)
 	verb := "kept"
 	if !isCurrent || s.NewInvitation {
 		verb = "wrote"
@@ -102,32 +102,32 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 		return false, err
 	}
 
-	s.Say("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
+	s.ReportStep("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
-	if verb == "wrote" && s.was.plane != "" {
-		s.Say("invitation", "the owner's previous invitation is no longer valid")
+	if verb == "wrote" && s.oldLayout.planeURL != "" {
+		s.ReportStep("invitation", "the owner's previous invitation is no longer valid")
 	}
 
 	return true, nil
 }
 
-func (s *server) putInvitation(atPlane, atDepot secret.Text) error {
-	servers := &invitation.Servers{Plane: s.want.plane, CAPin: s.plane.CAPin, Depot: s.want.depot, DepotPin: s.depotPin, DepotSecret: atDepot}
-	text := invitation.Invitation{Secret: atPlane, Servers: servers, Restored: isRestored()}.Format()
+func (s *installer) putInvitation(atPlane, atDepot secret.Text) error {
+	servers := &invitation.Servers{Plane: s.newLayout.planeURL, CAPin: s.plane.CAPin, Depot: s.newLayout.depotURL, DepotPin: s.depotPin, DepotSecret: atDepot}
+	text := invitation.Invitation{Secret: atPlane, Servers: servers, Restored: isRestorePending()}.Format()
 	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}
 	return os.Lchown(s.InviteFile, s.InviteUID, -1)
 }
 
-// findCurrent reports whether both servers would take an invitation that nobody has used.
-func findCurrent(invited invitation.Invitation, signers string) (invitation.DepotEntry, bool) {
+// findUsableInvitation reports whether both servers would take an invitation that nobody has used.
+func findUsableInvitation(invited invitation.Invitation, signers string) (invitation.DepotEntry, bool) {
 	if latest, err := readOwnerInvite(); err != nil || invited.Servers == nil || latest != invited.Secret {
 		return invitation.DepotEntry{}, false
 	}
 	for _, known := range invitation.ParseDepotEntries([]byte(signers)) {
 		if known.Digest == invited.Servers.DepotSecret.Digest() {
-			return known, time.Until(known.ExpiresAt) > keepsFor
+			return known, time.Until(known.ExpiresAt) > minInvitationValidity
 		}
 	}
 	return invitation.DepotEntry{}, false
@@ -135,7 +135,7 @@ func findCurrent(invited invitation.Invitation, signers string) (invitation.Depo
 
 // newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
 // ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
-func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
+func (s *installer) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.DepotEntry, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
 	atDepot = invitation.DepotEntry{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
@@ -159,19 +159,19 @@ func (s *server) newInvitation(ctx context.Context, signers string, used bool) (
 	}
 
 	signers = invitation.ExpireAll(signers)
-	return i, atDepot, putFile(depotSigners, withLine(signers, atDepot.Line()))
+	return i, atDepot, writeOrRemoveFile(depotSignersFile, withLine(signers, atDepot.Line()))
 }
 
 // readOwnerInvite follows no link, because root must not read another file on behalf of the plane's account.
 func readOwnerInvite() (secret.Text, error) {
-	file, err := os.OpenFile(ownerInvite, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	file, err := os.OpenFile(ownerInviteFile, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return secret.Text{}, err
 	}
 	defer file.Close()
 	text, err := io.ReadAll(io.LimitReader(file, invitation.MaxSize))
 	if err == nil && len(strings.Fields(string(text))) != 1 {
-		err = errors.New(ownerInvite + " is not an invitation")
+		err = errors.New(ownerInviteFile + " is not an invitation")
 	}
 	return secret.FromString(string(text)), err
 }

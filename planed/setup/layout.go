@@ -14,13 +14,13 @@ import (
 const (
 	depotPort = "8444" // unless a URL names another one
 	// nginx passes connections on to these addresses.
-	innerPlane = "127.0.0.1:7443"
-	innerDepot = "127.0.0.1:7444"
+	innerPlaneAddr = "127.0.0.1:7443"
+	innerDepotAddr = "127.0.0.1:7444"
 )
 
-// layout says where the two servers are. Its URLs have the form that wire.NormalizePlaneURL returns. One is empty if that server
+// urlLayout says where the two servers are. Its URLs have the form that wire.NormalizePlaneURL returns. One is empty if that server
 // does not exist.
-type layout struct{ plane, depot string }
+type urlLayout struct{ planeURL, depotURL string }
 
 // hostName matches what is safe to write into the configuration of nginx and systemd.
 var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9])?$`)
@@ -34,51 +34,53 @@ func parseURL(flag, value string) (string, error) {
 	if port, err := strconv.ParseUint(portOf(u), 10, 16); err != nil || port == 0 {
 		return "", fault.Usagef("%s needs a port from 1 to 65535", flag)
 	}
-	if !isAddress(u) && !hostName.MatchString(hostOf(u)) {
+	if !hasIPHost(u) && !hostName.MatchString(hostOf(u)) {
 		return "", fault.Usagef("%s: %q is not a host name", flag, hostOf(u))
 	}
 	return u, nil
 }
 
 // wantedLayout returns the layout for the options. Without a URL for the depot, it keeps one that the person chose earlier.
-func wantedLayout(o Options, was layout) (l layout, err error) {
-	if l.plane, err = parseURL("--url", o.URL); err != nil {
+func wantedLayout(o Options, was urlLayout) (l urlLayout, err error) {
+	if l.planeURL, err = parseURL("--url", o.URL); err != nil {
 		return l, err
 	}
-	if was.plane != "" && was.depot == besidePlane(was.plane) {
-		was.depot = ""
+	if was.planeURL != "" && was.depotURL == defaultDepotURL(was.planeURL) {
+		was.depotURL = ""
 	}
-	if l.depot, err = parseURL("--depot-url", cmp.Or(o.DepotURL, was.depot, besidePlane(l.plane))); err != nil {
+	if l.depotURL, err = parseURL("--depot-url", cmp.Or(o.DepotURL, was.depotURL, defaultDepotURL(l.planeURL))); err != nil {
 		return l, err
 	}
 
-	if l.sharesPort() && (hostOf(l.plane) == hostOf(l.depot) || isAddress(l.depot)) {
-		return l, fault.Usagef("the plane and the depot would both use port %s", portOf(l.plane)).
+	if l.sharesPort() && (hostOf(l.planeURL) == hostOf(l.depotURL) || hasIPHost(l.depotURL)) {
+		return l, fault.Usagef("the plane and the depot would both use port %s", portOf(l.planeURL)).
 			WithHint("use a different port or a separate host name in --depot-url")
 	}
 
 	return l, nil
 }
 
-// besidePlane returns the depot's default URL.
-func besidePlane(plane string) string { return "https://" + net.JoinHostPort(hostOf(plane), depotPort) }
-
-// sharesPort reports whether nginx has to tell the servers apart by name.
-func (l layout) sharesPort() bool {
-	return l.plane != "" && l.depot != "" && portOf(l.plane) == portOf(l.depot)
+// defaultDepotURL returns the depot's default URL.
+func defaultDepotURL(plane string) string {
+	return "https://" + net.JoinHostPort(hostOf(plane), depotPort)
 }
 
-// listeners returns the address of each unit that the layout needs.
-func (l layout) listeners() map[unit]string {
+// sharesPort reports whether nginx has to tell the servers apart by name.
+func (l urlLayout) sharesPort() bool {
+	return l.planeURL != "" && l.depotURL != "" && portOf(l.planeURL) == portOf(l.depotURL)
+}
+
+// listenAddrs returns the address of each unit that the layout needs.
+func (l urlLayout) listenAddrs() map[unit]string {
 	if l.sharesPort() {
-		return map[unit]string{planeUnit: innerPlane, depotUnit: innerDepot, nginxUnit: ":" + portOf(l.plane)}
+		return map[unit]string{planeUnit: innerPlaneAddr, depotUnit: innerDepotAddr, nginxUnit: ":" + portOf(l.planeURL)}
 	}
 	all := map[unit]string{}
-	if l.plane != "" {
-		all[planeUnit] = ":" + portOf(l.plane)
+	if l.planeURL != "" {
+		all[planeUnit] = ":" + portOf(l.planeURL)
 	}
-	if l.depot != "" {
-		all[depotUnit] = ":" + portOf(l.depot)
+	if l.depotURL != "" {
+		all[depotUnit] = ":" + portOf(l.depotURL)
 	}
 	return all
 }
@@ -93,4 +95,4 @@ func portOf(valid string) string {
 	return cmp.Or(u.Port(), "443")
 }
 
-func isAddress(valid string) bool { return net.ParseIP(hostOf(valid)) != nil }
+func hasIPHost(valid string) bool { return net.ParseIP(hostOf(valid)) != nil }

@@ -11,10 +11,10 @@ import (
 )
 
 // chosenFiles has the paths of the host's files for a backup, by the account that reads them. No path appears twice.
-type chosenFiles struct{ ofRoot, ofPlane, lacking []string }
+type chosenFiles struct{ readByRoot, readByPlane, missing []string }
 
 func (c *chosenFiles) add(list *[]string, path string) {
-	if !slices.Contains(slices.Concat(c.ofRoot, c.ofPlane, c.lacking), path) {
+	if !slices.Contains(slices.Concat(c.readByRoot, c.readByPlane, c.missing), path) {
 		*list = append(*list, path)
 	}
 }
@@ -25,36 +25,36 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 	c := &chosenFiles{}
 	for _, path := range settingsFiles(ctx) {
 		if strings.HasPrefix(path, "/run/") && exists(path) {
-			c.add(&c.lacking, path)
+			c.add(&c.missing, path)
 		} else {
-			c.ofRoot = append(c.ofRoot, path)
+			c.readByRoot = append(c.readByRoot, path)
 		}
 	}
 
-	for _, path := range options.files() {
+	for _, path := range options.referencedFiles() {
 		switch {
 		case isLoadedCredential(path):
 		case strings.HasPrefix(path, "/run/") && exists(path):
-			c.add(&c.lacking, path)
+			c.add(&c.missing, path)
 		default:
-			c.add(&c.ofPlane, path)
+			c.add(&c.readByPlane, path)
 		}
 	}
 
 	others := options.filesInVariables()
 	for _, u := range []unit{planeUnit, depotUnit} {
-		text, err := u.text(ctx)
+		text, err := u.fileText(ctx)
 		if err != nil {
 			return nil, err
 		}
 
 		for _, path := range credentialSources(text, "LoadCredentialEncrypted", "/etc/credstore.encrypted") {
-			c.add(&c.lacking, path) // only this host can decrypt it
+			c.add(&c.missing, path) // only this host can decrypt it
 		}
 
 		for _, path := range credentialSources(text, "LoadCredential", "/etc/credstore") {
-			if isSmallFile(path) && isOnlyRoots(path) && !slices.Contains(others, path) {
-				c.add(&c.ofRoot, path)
+			if isSmallFile(path) && isControlledOnlyByRoot(path) && !slices.Contains(others, path) {
+				c.add(&c.readByRoot, path)
 			} else {
 				others = append(others, path)
 			}
@@ -63,9 +63,9 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 
 	for _, path := range others {
 		if isSmallFile(path) && commandAs(ctx, plane, "test", "-r", path).Run() == nil {
-			c.add(&c.ofPlane, path)
+			c.add(&c.readByPlane, path)
 		} else {
-			c.add(&c.lacking, path)
+			c.add(&c.missing, path)
 		}
 	}
 
@@ -78,7 +78,7 @@ func isLoadedCredential(path string) bool { return strings.HasPrefix(path, "/run
 // isSmallFile is false below /run, where a restored file would not survive a boot.
 func isSmallFile(path string) bool {
 	info, err := os.Stat(path)
-	return err == nil && info.Mode().IsRegular() && info.Size() <= maxFile && !strings.HasPrefix(path, "/run/")
+	return err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize && !strings.HasPrefix(path, "/run/")
 }
 
 // filesInVariables returns the files that variables name for other programs than planed, such as NOTIFY_NETRC.

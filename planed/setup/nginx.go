@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	installNginx = "sharing a port between the depot and the plane requires nginx and its stream module; on Debian, run: apt install nginx libnginx-mod-stream"
+	installNginxHint = "sharing a port between the depot and the plane requires nginx and its stream module; on Debian, run: apt install nginx libnginx-mod-stream"
 	// A block "stream" must be outside of "http". Debian includes this directory there, after the module.
 	nginxTopLevel = "/etc/nginx/modules-enabled"
 	// A service may open 1,024 files, and each connection takes two. nginx's own worker_rlimit_nofile would be an error
@@ -47,28 +47,28 @@ func nginxFile() string {
 	return "/etc/nginx/fleet.conf"
 }
 
-func (l layout) forNginx() string {
-	listen := fmt.Sprintf("        listen %s;\n", portOf(l.plane))
+func (l urlLayout) nginxConfigText() string {
+	listen := fmt.Sprintf("        listen %s;\n", portOf(l.planeURL))
 	if exists("/proc/net/if_inet6") {
-		listen += fmt.Sprintf("        listen [::]:%s;\n", portOf(l.plane))
+		listen += fmt.Sprintf("        listen [::]:%s;\n", portOf(l.planeURL))
 	}
-	return fmt.Sprintf(nginxConfig, hostOf(l.depot), innerDepot, innerPlane, listen)
+	return fmt.Sprintf(nginxConfig, hostOf(l.depotURL), innerDepotAddr, innerPlaneAddr, listen)
 }
 
 // checkNginx lets nginx judge its configuration together with ours, and then restores the file.
-func (s *server) checkNginx(ctx context.Context) error {
+func (s *installer) checkNginx(ctx context.Context) error {
 	file := nginxFile()
 	old, err := readFile(file)
 	if err != nil {
 		return err
 	}
 
-	if err := putFile(file, s.want.forNginx()); err != nil {
+	if err := writeOrRemoveFile(file, s.newLayout.nginxConfigText()); err != nil {
 		return err
 	}
 
-	whole, refusal := run(ctx, "nginx", "-T")
-	if err := putFile(file, old); err != nil {
+	whole, refusal := runProgram(ctx, "nginx", "-T")
+	if err := writeOrRemoveFile(file, old); err != nil {
 		return err
 	}
 	if refusal != nil {
@@ -86,60 +86,60 @@ func (s *server) checkNginx(ctx context.Context) error {
 func nginxHint(refusal string) string {
 	switch {
 	case strings.Contains(refusal, `unknown directive "stream"`), strings.Contains(refusal, "ssl_preread"), strings.Contains(refusal, exec.ErrNotFound.Error()):
-		return installNginx
+		return installNginxHint
 	case strings.Contains(refusal, `"stream" directive is duplicate`):
 		return "nginx allows only one stream block and already has one; remove it, or use a port in --depot-url that differs from the plane's"
 	}
 	return "fix the errors that nginx reports until nginx -t succeeds, then run planed setup again"
 }
 
-// leaveNginx frees the port that the servers no longer share.
-func (s *server) leaveNginx(ctx context.Context) error {
-	if !s.was.sharesPort() || s.want.sharesPort() || !exists(nginxFile()) {
+// stopUsingNginx frees the port that the servers no longer share.
+func (s *installer) stopUsingNginx(ctx context.Context) error {
+	if !s.oldLayout.sharesPort() || s.newLayout.sharesPort() || !exists(nginxFile()) {
 		return nil
 	}
 	if err := putNginxLimits(ctx, ""); err != nil {
 		return err
 	}
-	if err := putFile(nginxFile(), ""); err != nil {
+	if err := writeOrRemoveFile(nginxFile(), ""); err != nil {
 		return err
 	}
 
-	s.Say("nginx", "removed %s", nginxFile())
-	if !nginxUnit.active(ctx) {
+	s.ReportStep("nginx", "removed %s", nginxFile())
+	if !nginxUnit.isActive(ctx) {
 		return nil
 	}
 
-	if err := nginxUnit.control(ctx, "reload"); err != nil {
+	if err := nginxUnit.systemctl(ctx, "reload"); err != nil {
 		return err
 	}
 
-	return await(ctx, func() error { return tryListen(s.was.listeners()[nginxUnit]) })
+	return retryUntilStarted(ctx, func() error { return tryListen(s.oldLayout.listenAddrs()[nginxUnit]) })
 }
 
 func putNginxLimits(ctx context.Context, text string) error {
-	if err := putFile(nginxDropIn, text); err != nil {
+	if err := writeOrRemoveFile(nginxDropIn, text); err != nil {
 		return err
 	}
 	return reloadUnits(ctx)
 }
 
-// raiseRunningLimit lets an nginx that runs open as many files as it may, because a restart would cut off its other
+// raiseNginxFileLimit lets an nginx that runs open as many files as it may, because a restart would cut off its other
 // sites. The workers inherit the limit at the next reload.
-func raiseRunningLimit(ctx context.Context) error {
+func raiseNginxFileLimit(ctx context.Context) error {
 	master := "--pid=" + nginxUnit.property(ctx, "MainPID")
-	hard, err := run(ctx, "prlimit", master, "--nofile", "--noheadings", "--output=HARD")
+	hard, err := runProgram(ctx, "prlimit", master, "--nofile", "--noheadings", "--output=HARD")
 	if err == nil {
-		_, err = run(ctx, "prlimit", master, "--nofile="+hard+":")
+		_, err = runProgram(ctx, "prlimit", master, "--nofile="+hard+":")
 	}
 	return err
 }
 
-func (s *server) startNginx(ctx context.Context) error {
-	if !s.want.sharesPort() {
+func (s *installer) startNginx(ctx context.Context) error {
+	if !s.newLayout.sharesPort() {
 		return nil
 	}
-	if err := putFile(nginxFile(), s.want.forNginx()); err != nil {
+	if err := writeOrRemoveFile(nginxFile(), s.newLayout.nginxConfigText()); err != nil {
 		return err
 	}
 	if err := putNginxLimits(ctx, nginxLimits); err != nil {
@@ -148,31 +148,31 @@ func (s *server) startNginx(ctx context.Context) error {
 
 	started, err := nginxUnit.start(ctx)
 	if err == nil && !started {
-		if err := raiseRunningLimit(ctx); err != nil {
-			s.Say("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
+		if err := raiseNginxFileLimit(ctx); err != nil {
+			s.ReportStep("nginx", "keeps its current open file limit until you run systemctl restart nginx: %s", err)
 		}
-		err = nginxUnit.control(ctx, "reload") // this keeps the open connections
+		err = nginxUnit.systemctl(ctx, "reload") // this keeps the open connections
 	}
 	if err != nil {
 		return err
 	}
 
-	local := "127.0.0.1:" + portOf(s.want.plane)
+	local := "127.0.0.1:" + portOf(s.newLayout.planeURL)
 	passes := func() error {
-		if err := checkServer(ctx, local, s.want.plane, s.plane.CAPin); err != nil {
+		if err := checkServer(ctx, local, s.newLayout.planeURL, s.plane.CAPin); err != nil {
 			return err
 		}
-		return checkServer(ctx, local, s.want.depot, s.depotPin)
+		return checkServer(ctx, local, s.newLayout.depotURL, s.depotPin)
 	}
 
-	if err := await(ctx, passes); err != nil {
+	if err := retryUntilStarted(ctx, passes); err != nil {
 		if isSELinuxEnforcing() { // by default, nginx may not connect to the inner ports
-			return fault.Of(nginxUnit.failure(err)).
+			return fault.Of(nginxUnit.wrapFailure(err)).
 				WithHint("SELinux may be blocking nginx; run: sudo setsebool -P httpd_can_network_connect on\nthen run planed setup again")
 		}
-		return nginxUnit.failure(err)
+		return nginxUnit.wrapFailure(err)
 	}
 
-	s.Say("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.want.plane), nginxFile())
+	s.ReportStep("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.newLayout.planeURL), nginxFile())
 	return nil
 }

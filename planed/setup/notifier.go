@@ -23,23 +23,23 @@ import (
 var notifyScripts embed.FS
 
 const (
-	notifySettings = "/etc/fleet-notify/settings"
-	notifyNetrc    = "/etc/fleet-notify/netrc"
-	notifyDropIn   = "/etc/systemd/system/planed.service.d/setup-notify.conf" // it is read after an administrator's override.conf
-	notifyOn       = "# Written by planed setup.\n[Service]\nEnvironmentFile=" + notifySettings + "\n"
+	notifySettings   = "/etc/fleet-notify/settings"
+	notifyNetrc      = "/etc/fleet-notify/netrc"
+	notifyDropIn     = "/etc/systemd/system/planed.service.d/setup-notify.conf" // it is read after an administrator's override.conf
+	notifyDropInText = "# Written by planed setup.\n[Service]\nEnvironmentFile=" + notifySettings + "\n"
 )
 
 // checkNotifier comes before all changes.
-func (s *server) checkNotifier(ctx context.Context) error {
-	if !s.Notify.isOn() && !s.Notify.Off {
+func (s *installer) checkNotifier(ctx context.Context) error {
+	if !s.Notify.isEnabled() && !s.Notify.Off {
 		return nil
 	}
-	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isOn() {
+	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isEnabled() {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications require curl").WithHint("install the curl package, then run this command again")
 	}
 
 	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
-	if program := options.inCommandLine("notify"); program != "" {
+	if program := options.commandLineValue("notify"); program != "" {
 		return fault.New(fault.Refused, wire.CodeConflict, "the planed unit sets --notify %s, which would override these settings", program).
 			WithHint("remove that flag with systemctl edit planed, and run this command again")
 	}
@@ -48,11 +48,11 @@ func (s *server) checkNotifier(ctx context.Context) error {
 }
 
 // configureNotifier replaces the settings only after they have delivered a test message.
-func (s *server) configureNotifier(ctx context.Context) error {
+func (s *installer) configureNotifier(ctx context.Context) error {
 	if s.Notify.Off {
 		return s.removeNotifier(ctx)
 	}
-	if !s.Notify.isOn() {
+	if !s.Notify.isEnabled() {
 		return nil
 	}
 
@@ -71,7 +71,7 @@ func (s *server) configureNotifier(ctx context.Context) error {
 			WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
 	}
 
-	s.Say("notify", "sent a test message to %s", s.Notify.recipient())
+	s.ReportStep("notify", "sent a test message to %s", s.Notify.recipient())
 	if err := s.saveNotifier(ctx, account, program); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (s *server) configureNotifier(ctx context.Context) error {
 }
 
 // saveNotifier stops the plane if its variables change.
-func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, program string) error {
+func (s *installer) saveNotifier(ctx context.Context, account *syscall.Credential, program string) error {
 	settings := "# Written by planed setup.\nPLANED_NOTIFY=" + program + "\n"
 	for _, variable := range s.Notify.variables(notifyNetrc) {
 		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
@@ -106,22 +106,22 @@ func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, 
 	}
 
 	if settings != oldSettings {
-		if err := planeUnit.control(ctx, "stop"); err != nil {
+		if err := planeUnit.systemctl(ctx, "stop"); err != nil {
 			return err
 		}
-		if err := putPublic(notifySettings, []byte(settings), 0o600); err != nil {
+		if err := writePublicFile(notifySettings, []byte(settings), 0o600); err != nil {
 			return err
 		}
 	}
 
-	return planeUnit.configure(ctx, notifyDropIn, notifyOn)
+	return planeUnit.writeSettings(ctx, notifyDropIn, notifyDropInText)
 }
 
-func (s *server) putNetrc(ctx context.Context, account *syscall.Credential, path string) error {
+func (s *installer) putNetrc(ctx context.Context, account *syscall.Credential, path string) error {
 	if s.Notify.Password.Empty() {
 		return removeIfPresent(path)
 	}
-	return hostFile{Path: path, Mode: 0o400, OfPlane: true}.place(ctx, []byte(s.Notify.netrc()), account)
+	return hostFile{Path: path, Mode: 0o400, OfPlane: true}.install(ctx, []byte(s.Notify.netrc()), account)
 }
 
 func removeIfPresent(path string) error {
@@ -131,9 +131,9 @@ func removeIfPresent(path string) error {
 	return durable.Remove(path)
 }
 
-func (s *server) removeNotifier(ctx context.Context) error {
+func (s *installer) removeNotifier(ctx context.Context) error {
 	s.backupIsOutdated = exists(notifySettings)
-	if err := planeUnit.configure(ctx, notifyDropIn, ""); err != nil {
+	if err := planeUnit.writeSettings(ctx, notifyDropIn, ""); err != nil {
 		return err
 	}
 
@@ -150,9 +150,9 @@ func (s *server) removeNotifier(ctx context.Context) error {
 	}
 
 	if program := options.get("notify"); program != "" {
-		s.Say("notify", "the plane still runs %s, as set in your own options", program)
+		s.ReportStep("notify", "the plane still runs %s, as set in your own options", program)
 	} else {
-		s.Say("notify", "off")
+		s.ReportStep("notify", "off")
 	}
 
 	return nil
@@ -168,11 +168,11 @@ func installNotifyScript(name string) (string, error) {
 		return "", err
 	}
 	path := "/usr/local/share/fleet/notify/" + name
-	return path, putPublic(path, text, 0o755)
+	return path, writePublicFile(path, text, 0o755)
 }
 
 // sendTestMessage runs the program with the plane's account and variables, which can name a proxy.
-func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credential, program string) error {
+func (s *installer) sendTestMessage(ctx context.Context, account *syscall.Credential, program string) error {
 	const netrc = notifyNetrc + ".test"
 	options, err := readPlaneOptions(ctx, account)
 	if err != nil {
@@ -209,6 +209,6 @@ func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credentia
 	cmd.Stdin = strings.NewReader(string(input) + "\n")
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}
 	cmd.Env = slices.Concat(cmd.Env, kept, s.Notify.variables(netrc))
-	_, err = output(cmd)
+	_, err = commandOutput(cmd)
 	return err
 }

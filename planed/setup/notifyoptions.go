@@ -24,7 +24,7 @@ type NotifyOptions struct {
 	Password secret.Text
 }
 
-func (o NotifyOptions) isOn() bool { return !o.Webhook.Empty() || o.To != "" }
+func (o NotifyOptions) isEnabled() bool { return !o.Webhook.Empty() || o.To != "" }
 
 // check returns a usage error. It quotes no URL, because one can contain a secret.
 func (o NotifyOptions) check() error {
@@ -54,18 +54,18 @@ func (o NotifyOptions) check() error {
 	return nil
 }
 
-// isPlain reports whether a value needs no escaping in an EnvironmentFile.
-func isPlain(value string) bool {
+// needsNoEscaping reports whether a value needs no escaping in an EnvironmentFile.
+func needsNoEscaping(value string) bool {
 	return !strings.ContainsAny(value, ` '"\`) && !strings.ContainsFunc(value, unicode.IsControl)
 }
 
 func isURL(value string, schemes ...string) bool {
 	u, err := url.Parse(value)
-	return err == nil && isPlain(value) && u.Hostname() != "" && slices.Contains(schemes, u.Scheme)
+	return err == nil && needsNoEscaping(value) && u.Hostname() != "" && slices.Contains(schemes, u.Scheme)
 }
 
 func isMailAddress(value string) bool {
-	return isPlain(value) && strings.Count(value, "@") == 1 && !strings.ContainsAny(value, "<>,")
+	return needsNoEscaping(value) && strings.Count(value, "@") == 1 && !strings.ContainsAny(value, "<>,")
 }
 
 func (o NotifyOptions) sender() string { return cmp.Or(o.From, o.To) }
@@ -99,11 +99,11 @@ func (o NotifyOptions) netrc() string {
 	if o.Password.Empty() {
 		return ""
 	}
-	return fmt.Sprintf("machine %s login %s password %s\n", hostOf(o.SMTP), netrcWord(cmp.Or(o.User, o.sender())), netrcWord(o.Password.Reveal()))
+	return fmt.Sprintf("machine %s login %s password %s\n", hostOf(o.SMTP), quoteNetrc(cmp.Or(o.User, o.sender())), quoteNetrc(o.Password.Reveal()))
 }
 
-// netrcWord quotes only where it must, because curl before 7.84 takes quotes literally.
-func netrcWord(word string) string {
+// quoteNetrc quotes only where it must, because curl before 7.84 takes quotes literally.
+func quoteNetrc(word string) string {
 	if !strings.ContainsAny(word, ` "`) && !strings.HasPrefix(word, "#") {
 		return word
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	auditFile   = "/var/log/fleet/audit.log"
-	auditDropIn = "/etc/systemd/system/planed.service.d/10-audit.conf" // an administrator's override.conf is read later
-	auditOn     = "# Written by planed setup.\n[Service]\nLogsDirectory=fleet\nEnvironment=PLANED_AUDIT_SINK=" + auditFile + "\n"
+	auditFile       = "/var/log/fleet/audit.log"
+	auditDropIn     = "/etc/systemd/system/planed.service.d/10-audit.conf" // an administrator's override.conf is read later
+	auditDropInText = "# Written by planed setup.\n[Service]\nLogsDirectory=fleet\nEnvironment=PLANED_AUDIT_SINK=" + auditFile + "\n"
 )
 
 // planeOptions has the sources of the options of planed serve, as the unit gives them.
@@ -62,29 +62,29 @@ func (u unit) environmentFiles(ctx context.Context) (paths []string) {
 // get returns the value of the flag with this name, or "".
 func (o planeOptions) get(name string) string {
 	variable := "PLANED_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-	return cmp.Or(o.inCommandLine(name), setting(o.variables, variable), o.inConfig(name))
+	return cmp.Or(o.commandLineValue(name), envFileValue(o.variables, variable), o.configValue(name))
 }
 
 // environment returns the unit's variables as NAME=VALUE.
 func (o planeOptions) environment() (all []string) {
 	for line := range strings.Lines(o.variables) {
 		if name, _, found := strings.Cut(strings.TrimSpace(line), "="); found && !strings.ContainsAny(name, "#; ") {
-			all = append(all, name+"="+setting(o.variables, name))
+			all = append(all, name+"="+envFileValue(o.variables, name))
 		}
 	}
 	return all
 }
 
-// inCommandLine takes a value up to the next flag, because systemd prints the words without their quotes.
-func (o planeOptions) inCommandLine(name string) string {
-	expanded := os.Expand(o.commandLine, func(variable string) string { return setting(o.variables, variable) })
+// commandLineValue takes a value up to the next flag, because systemd prints the words without their quotes.
+func (o planeOptions) commandLineValue(name string) string {
+	expanded := os.Expand(o.commandLine, func(variable string) string { return envFileValue(o.variables, variable) })
 	if found := regexp.MustCompile(` --?` + name + `[ =](.+?)( +-| +;|$)`).FindStringSubmatch(expanded); found != nil {
 		return found[1]
 	}
 	return ""
 }
 
-func (o planeOptions) inConfig(name string) string {
+func (o planeOptions) configValue(name string) string {
 	for line := range strings.Lines(o.config) {
 		if key, value, _ := strings.Cut(line, "="); strings.TrimSpace(key) == name {
 			return strings.TrimSpace(value)
@@ -93,16 +93,16 @@ func (o planeOptions) inConfig(name string) string {
 	return ""
 }
 
-// ofRoot leaves out a file of settings that the plane's account could have written.
-func (o planeOptions) ofRoot() planeOptions {
-	if !isOnlyRoots(o.get("config")) {
+// rootControlled leaves out a file of settings that the plane's account could have written.
+func (o planeOptions) rootControlled() planeOptions {
+	if !isControlledOnlyByRoot(o.get("config")) {
 		o.config = ""
 	}
 	return o
 }
 
-// files returns the paths of the files that the options name, and that the plane needs for its start.
-func (o planeOptions) files() (paths []string) {
+// referencedFiles returns the paths of the files that the options name, and that the plane needs for its start.
+func (o planeOptions) referencedFiles() (paths []string) {
 	for _, name := range []string{"config", "notify", "tls-cert", "tls-key",
 		"pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {
 		path := o.get(name)
@@ -121,13 +121,13 @@ func (o planeOptions) files() (paths []string) {
 }
 
 // turnOnAudit gives the plane an audit file, unless a person has chosen where the log goes.
-func (s *server) turnOnAudit(ctx context.Context) error {
+func (s *installer) turnOnAudit(ctx context.Context) error {
 	options, err := s.planeOptions(ctx)
 	switch {
 	case err != nil:
 		return err
-	case options.inConfig("audit-sink") != "": // our variable would hide it
-		return planeUnit.configure(ctx, auditDropIn, "")
+	case options.configValue("audit-sink") != "": // our variable would hide it
+		return planeUnit.writeSettings(ctx, auditDropIn, "")
 	case options.get("audit-sink") != "":
 		return nil
 	}
@@ -135,15 +135,15 @@ func (s *server) turnOnAudit(ctx context.Context) error {
 	if err := restore.SetAside(auditFile, ".old"); err != nil { // the plane does not start with a file that its log does not continue
 		return err
 	}
-	if err := planeUnit.configure(ctx, auditDropIn, auditOn); err != nil {
+	if err := planeUnit.writeSettings(ctx, auditDropIn, auditDropInText); err != nil {
 		return err
 	}
 
-	s.Say("audit", "the plane copies its audit log to %s", auditFile)
+	s.ReportStep("audit", "the plane copies its audit log to %s", auditFile)
 	return nil
 }
 
-func (s *server) planeOptions(ctx context.Context) (planeOptions, error) {
+func (s *installer) planeOptions(ctx context.Context) (planeOptions, error) {
 	account, err := s.planeAccount(ctx)
 	if err != nil {
 		return planeOptions{}, err

@@ -13,7 +13,7 @@ func TestOptionsNameTheirFiles(t *testing.T) {
 		config:      "# pages-tls-key = /old\ngate-token-file = /etc/gate\n",
 	}
 	want := []string{"/etc/planed.conf", "/opt/my tools/mail", "/c", "/k", "/etc/gate.secondary", "/etc/gate"}
-	if got := o.files(); !slices.Equal(got, want) || o.get("audit-sink") != "-" {
+	if got := o.referencedFiles(); !slices.Equal(got, want) || o.get("audit-sink") != "-" {
 		t.Errorf("got %q and the sink %q", got, o.get("audit-sink"))
 	}
 }
@@ -26,12 +26,12 @@ func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
 
 	for config, want := range map[string]string{"/planed.conf": "/x", dir + "/planed.conf": ""} {
 		o := planeOptions{variables: "PLANED_CONFIG=" + config, config: "notify = /x"}
-		if got := o.ofRoot().get("notify"); got != want {
+		if got := o.rootControlled().get("notify"); got != want {
 			t.Errorf("%s: got %q, want %q", config, got, want)
 		}
 	}
 
-	if got := modeWithin(dir+"/key", 0o644); got != 0o640 {
+	if got := effectiveMode(dir+"/key", 0o644); got != 0o640 {
 		t.Errorf("a file in a closed directory gets the mode %o", got)
 	}
 }

@@ -25,9 +25,9 @@ import (
 const PlaneDir = "/var/lib/fleet"
 
 const (
-	rootKey     = PlaneDir + "/root.key"
-	planeDropIn = "/etc/systemd/system/planed.service.d/setup.conf"
-	behindNginx = "# Written by planed setup. nginx has the public port.\n[Service]\nEnvironment=PLANED_LISTEN=" + innerPlane + "\n"
+	rootKeyFile           = PlaneDir + "/root.key"
+	planeDropIn           = "/etc/systemd/system/planed.service.d/setup.conf"
+	behindNginxDropInText = "# Written by planed setup. nginx has the public port.\n[Service]\nEnvironment=PLANED_LISTEN=" + innerPlaneAddr + "\n"
 )
 
 // hasPeople reports whether somebody has logged in to the plane.
@@ -46,7 +46,7 @@ func hasPeople(ctx context.Context) (bool, error) {
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return false, err
 	}
-	defer datadir.KeepOwner(PlaneDir)()
+	defer datadir.PreserveFileOwner(PlaneDir)()
 
 	store, err := datadir.OpenStore(PlaneDir, true)
 	if err != nil {
@@ -59,20 +59,20 @@ func hasPeople(ctx context.Context) (bool, error) {
 }
 
 // checkURL lets a person correct the URL for as long as nobody has used it.
-func (s *server) checkURL(ctx context.Context) error {
-	if s.was.plane == "" || s.was.plane == s.want.plane {
+func (s *installer) checkURL(ctx context.Context) error {
+	if s.oldLayout.planeURL == "" || s.oldLayout.planeURL == s.newLayout.planeURL {
 		return nil
 	}
 	used, err := hasPeople(ctx)
 	if err != nil || !used {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "this host already has an active plane at %s", s.was.plane).
-		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.was.plane))
+	return fault.New(fault.Refused, wire.CodeConflict, "this host already has an active plane at %s", s.oldLayout.planeURL).
+		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.oldLayout.planeURL))
 }
 
 // planeAccount returns the account of the plane's unit. It creates the account if no package has done so.
-func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) {
+func (s *installer) planeAccount(ctx context.Context) (*syscall.Credential, error) {
 	name := planeUnit.property(ctx, "User")
 	if name == "" {
 		return nil, errors.New("the planed unit does not specify an account")
@@ -80,17 +80,17 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 
 	account, err := user.Lookup(name)
 	if errors.As(err, new(user.UnknownUserError)) {
-		if _, err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", PlaneDir, "--shell", "/usr/sbin/nologin", name); err != nil {
+		if _, err := runProgram(ctx, "useradd", "--system", "--user-group", "--home-dir", PlaneDir, "--shell", "/usr/sbin/nologin", name); err != nil {
 			return nil, err
 		}
-		s.Say("plane", "created the account %s", name)
+		s.ReportStep("plane", "created the account %s", name)
 		account, err = user.Lookup(name)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
+	if name == "fleet" && account.HomeDir != PlaneDir && s.oldLayout.planeURL == "" {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"cannot give the fleet account access to the plane's keys: the account is used for something else").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
@@ -120,7 +120,7 @@ func groupsOf(ctx context.Context, account *user.User) (groups []uint32) {
 }
 
 // makePlaneDir returns the plane's account, which then owns the data directory.
-func (s *server) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
+func (s *installer) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
 	account, err := s.planeAccount(ctx)
 	if err != nil {
 		return nil, err
@@ -132,8 +132,8 @@ func (s *server) makePlaneDir(ctx context.Context) (*syscall.Credential, error) 
 }
 
 // createPlane runs planed init under the plane's account, so that an interruption leaves no file of root.
-func (s *server) createPlane(ctx context.Context) error {
-	if s.was.plane != "" {
+func (s *installer) createPlane(ctx context.Context) error {
+	if s.oldLayout.planeURL != "" {
 		return nil
 	}
 
@@ -143,15 +143,15 @@ func (s *server) createPlane(ctx context.Context) error {
 	}
 
 	self := "/proc/self/exe" // the account may have no access to the program's directory
-	if s.sources[planeUnit] != "" {
+	if s.programByUnit[planeUnit] != "" {
 		self = planeUnit.localProgram()
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout) // an interrupt must not leave half a plane
 	defer cancel()
 
-	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
-	if _, err := output(cmd); err != nil {
+	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.newLayout.planeURL, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
+	if _, err := commandOutput(cmd); err != nil {
 		return fmt.Errorf("cannot create the plane: %w", err)
 	}
 
@@ -159,20 +159,20 @@ func (s *server) createPlane(ctx context.Context) error {
 		return err
 	}
 
-	s.Say("plane", "created in %s", PlaneDir)
+	s.ReportStep("plane", "created in %s", PlaneDir)
 	return nil
 }
 
-func (s *server) startPlane(ctx context.Context) error {
+func (s *installer) startPlane(ctx context.Context) error {
 	dropIn := ""
-	if s.want.sharesPort() {
-		dropIn = behindNginx
+	if s.newLayout.sharesPort() {
+		dropIn = behindNginxDropInText
 	}
 
 	if err := s.correctURL(ctx); err != nil {
 		return err
 	}
-	if err := planeUnit.configure(ctx, planeDropIn, dropIn); err != nil {
+	if err := planeUnit.writeSettings(ctx, planeDropIn, dropIn); err != nil {
 		return err
 	}
 
@@ -181,36 +181,36 @@ func (s *server) startPlane(ctx context.Context) error {
 		return err
 	}
 
-	s.Say("plane", "%s at %s, as the service planed with the account %s", describeStarted(started), s.want.plane, planeUnit.property(ctx, "User"))
+	s.ReportStep("plane", "%s at %s, as the service planed with the account %s", describeStarted(started), s.newLayout.planeURL, planeUnit.property(ctx, "User"))
 	return nil
 }
 
 // correctURL gives an unused plane the wanted URL.
-func (s *server) correctURL(ctx context.Context) (err error) {
-	if s.plane.URL == s.want.plane {
+func (s *installer) correctURL(ctx context.Context) (err error) {
+	if s.plane.URL == s.newLayout.planeURL {
 		return nil
 	}
-	if err := planeUnit.control(ctx, "stop"); err != nil {
+	if err := planeUnit.systemctl(ctx, "stop"); err != nil {
 		return err
 	}
 
-	restoreOwner := datadir.KeepOwner(PlaneDir)
+	restoreOwner := datadir.PreserveFileOwner(PlaneDir)
 	s.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
-		p.URL = s.want.plane
-		p.TrustDomain = ca.TrustDomain(s.want.plane)
+		p.URL = s.newLayout.planeURL
+		p.TrustDomain = ca.TrustDomain(s.newLayout.planeURL)
 	})
 
 	if err := cmp.Or(err, restoreOwner()); err != nil {
 		return err
 	}
 
-	s.Say("plane", "no longer at %s, where no user had logged in", s.was.plane)
+	s.ReportStep("plane", "no longer at %s, where no user had logged in", s.oldLayout.planeURL)
 	return nil
 }
 
-// Manages reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
+// ManagesDir reports whether a data directory belongs to a server as Run leaves it. Released versions of Run leave no mark of their
 // own, so this looks for the depot's settings and both enabled services. The plane's account can call it.
-func Manages(dir string) bool {
+func ManagesDir(dir string) bool {
 	const enabled = "/etc/systemd/system/multi-user.target.wants/"
-	return dir == PlaneDir && exists(depotSettings) && exists(enabled+"planed.service") && exists(enabled+"depotd.service")
+	return dir == PlaneDir && exists(depotSettingsFile) && exists(enabled+"planed.service") && exists(enabled+"depotd.service")
 }

@@ -17,29 +17,29 @@ import (
 // Without the package, the programs can be in somebody's home. A service must not run them there: its sandbox hides the
 // homes, and their owner could replace the programs. Run therefore copies them to where sudo make install puts them.
 const (
-	systemPrograms = "/usr/bin"
-	localPrograms  = "/usr/local/bin"
-	localUnits     = "/usr/local/lib/systemd/system"
-	ownUnitMark    = "# Written by planed setup. To change it, run systemctl edit.\n"
+	systemBinDir = "/usr/bin"
+	localBinDir  = "/usr/local/bin"
+	localUnitDir = "/usr/local/lib/systemd/system"
+	ownUnitMark  = "# Written by planed setup. To change it, run systemctl edit.\n"
 )
 
 //go:embed units
 var unitFiles embed.FS
 
-func (u unit) localProgram() string { return filepath.Join(localPrograms, string(u)) }
-func (u unit) localFile() string    { return filepath.Join(localUnits, string(u)+".service") }
+func (u unit) localProgram() string  { return filepath.Join(localBinDir, string(u)) }
+func (u unit) localUnitFile() string { return filepath.Join(localUnitDir, string(u)+".service") }
 
-// isOurs reports whether the unit is missing, or an earlier Run has written it.
-func (u unit) isOurs(ctx context.Context, loadState string) bool {
+// isManagedBySetup reports whether the unit is missing, or an earlier Run has written it.
+func (u unit) isManagedBySetup(ctx context.Context, loadState string) bool {
 	if u == nginxUnit {
 		return false
 	}
-	text, _ := readFile(u.localFile())
-	return loadState == "not-found" || (strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localFile())
+	text, _ := readFile(u.localUnitFile())
+	return loadState == "not-found" || (strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localUnitFile())
 }
 
-// source returns the path of the unit's program in the installation that runs now.
-func (u unit) source() (string, error) {
+// sourceProgram returns the path of the unit's program in the installation that runs now.
+func (u unit) sourceProgram() (string, error) {
 	self, err := os.Executable()
 	if err != nil || u == planeUnit {
 		return self, err
@@ -53,9 +53,9 @@ func (u unit) source() (string, error) {
 }
 
 // installPrograms installs or upgrades the services that no package has brought.
-func (s *server) installPrograms(ctx context.Context) error {
+func (s *installer) installPrograms(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
-		source := s.sources[u]
+		source := s.programByUnit[u]
 		if source == "" {
 			continue
 		}
@@ -68,7 +68,7 @@ func (s *server) installPrograms(ctx context.Context) error {
 			return fmt.Errorf("cannot install the service %s: %w", u, err)
 		}
 		if copied && !isSystemProgram(source) {
-			s.Say("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localPrograms)
+			s.ReportStep("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localBinDir)
 		}
 	}
 
@@ -95,14 +95,14 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	if isSystemProgram(source) { // a copy would hide the next version there
 		err = putLink(next, source)
 	} else {
-		err = putPublic(next, program, 0o755)
+		err = writePublicFile(next, program, 0o755)
 	}
 	if err != nil {
 		return false, err
 	}
 
-	if exists(u.localFile()) {
-		if err := u.control(ctx, "stop"); err != nil {
+	if exists(u.localUnitFile()) {
+		if err := u.systemctl(ctx, "stop"); err != nil {
 			return false, err
 		}
 	}
@@ -111,8 +111,8 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 		return false, err
 	}
 
-	relabel(u.localProgram())
-	return true, durable.SyncDir(localPrograms)
+	restoreSELinuxLabel(u.localProgram())
+	return true, durable.SyncDir(localBinDir)
 }
 
 // stopIfReplaced stops a unit whose program has been upgraded behind its link.
@@ -122,7 +122,7 @@ func (u unit) stopIfReplaced(ctx context.Context) error {
 	if target == "" || !exists(running) || isSameFile(running, u.localProgram()) {
 		return nil
 	}
-	return u.control(ctx, "stop")
+	return u.systemctl(ctx, "stop")
 }
 
 func isSameFile(a, b string) bool {
@@ -132,7 +132,7 @@ func isSameFile(a, b string) bool {
 }
 
 func isSystemProgram(path string) bool {
-	return filepath.Dir(path) == systemPrograms && isOnlyRoots(path)
+	return filepath.Dir(path) == systemBinDir && isControlledOnlyByRoot(path)
 }
 
 func putLink(path, target string) error {
@@ -151,12 +151,12 @@ func (u unit) writeUnit(ctx context.Context) error {
 		return err
 	}
 
-	text := ownUnitMark + strings.Replace(string(packaged), "ExecStart=/usr/bin", "ExecStart="+localPrograms, 1)
-	if exists(u.localFile()) {
-		return u.configure(ctx, u.localFile(), text)
+	text := ownUnitMark + strings.Replace(string(packaged), "ExecStart=/usr/bin", "ExecStart="+localBinDir, 1)
+	if exists(u.localUnitFile()) {
+		return u.writeSettings(ctx, u.localUnitFile(), text)
 	}
 
-	if err := putFile(u.localFile(), text); err != nil {
+	if err := writeOrRemoveFile(u.localUnitFile(), text); err != nil {
 		return err
 	}
 

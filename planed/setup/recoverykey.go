@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// backupSettings is a directory that only root can read.
-	backupSettings = "/etc/fleet-backup"
-	recipientFile  = backupSettings + "/recipient.json"
+	// backupSettingsDir is a directory that only root can read.
+	backupSettingsDir = "/etc/fleet-backup"
+	recipientFile     = backupSettingsDir + "/recipient.json"
 )
 
 // recipient is what the server keeps of the recovery key.
@@ -32,7 +32,7 @@ func readRecipient() (r recipient, err error) {
 	return r, err
 }
 
-func keepRecipient(key recoverykey.Key) error {
+func saveRecipient(key recoverykey.Key) error {
 	text, err := json.Marshal(recipient{key.Recipient, key.Pin})
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func keepRecipient(key recoverykey.Key) error {
 }
 
 func putBackupSetting(path string, text []byte) error {
-	if err := os.MkdirAll(backupSettings, 0o700); err != nil {
+	if err := os.MkdirAll(backupSettingsDir, 0o700); err != nil {
 		return err
 	}
 	return durable.WriteFile(path, text, 0o600)
@@ -59,35 +59,35 @@ func readRecoveryKey(path string) (key recoverykey.Key, err error) {
 	return key, nil
 }
 
-func (s *server) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(recipientFile) }
+func (s *installer) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(recipientFile) }
 
-// leftRecoveryKey returns the key that an interrupted first run has written.
-func (s *server) leftRecoveryKey() (key recoverykey.Key, found bool) {
-	info, err := os.Lstat(s.RecoveryKey)
+// leftoverRecoveryKey returns the key that an interrupted first run has written.
+func (s *installer) leftoverRecoveryKey() (key recoverykey.Key, found bool) {
+	info, err := os.Lstat(s.RecoveryKeyPath)
 	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteUID)
 	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
 		return key, false
 	}
-	key, err = readRecoveryKey(s.RecoveryKey)
+	key, err = readRecoveryKey(s.RecoveryKeyPath)
 	return key, err == nil && key.Pin != "" && key.Pin == s.plane.CAPin
 }
 
-func (s *server) checkRecoveryKeyFile(context.Context) error {
-	if _, found := s.leftRecoveryKey(); found || !s.needsRecoveryKey() {
+func (s *installer) checkRecoveryKeyFile(context.Context) error {
+	if _, found := s.leftoverRecoveryKey(); found || !s.needsRecoveryKey() {
 		return nil
 	}
 
 	const hint = "choose another file with --recovery-key"
-	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKey))
+	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKeyPath))
 	if err != nil {
 		return fmt.Errorf("cannot write the recovery key: %w", err)
 	}
-	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKey == s.InviteFile {
+	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKeyPath == s.InviteFile {
 		return fault.Usagef("the recovery key must be stored in its own file, outside %s and %s", PlaneDir, BackupDir).WithHint(hint)
 	}
 
-	if _, err := os.Lstat(s.RecoveryKey); err == nil {
-		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", s.RecoveryKey).
+	if _, err := os.Lstat(s.RecoveryKeyPath); err == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", s.RecoveryKeyPath).
 			WithHint("%s\nto restore a server from a backup, add --restore with the backup file", hint)
 	}
 
@@ -95,27 +95,27 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 }
 
 // writeRecoveryKey writes the private key first, so that no backup is for a key that nobody has.
-func (s *server) writeRecoveryKey() (err error) {
-	key, found := s.leftRecoveryKey()
+func (s *installer) writeRecoveryKey() (err error) {
+	key, found := s.leftoverRecoveryKey()
 	if !found {
 		if key, err = recoverykey.New(s.plane.CAPin); err != nil {
 			return err
 		}
-		if err := durable.CreateFile(s.RecoveryKey, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
+		if err := durable.CreateFile(s.RecoveryKeyPath, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
 			return fmt.Errorf("cannot write the recovery key: %w", err)
 		}
 	}
 
-	if err := os.Lchown(s.RecoveryKey, s.InviteUID, -1); err != nil {
+	if err := os.Lchown(s.RecoveryKeyPath, s.InviteUID, -1); err != nil {
 		return err
 	}
-	if err := keepRecipient(key); err != nil {
+	if err := saveRecipient(key); err != nil {
 		return err
 	}
 
-	s.Say("backup", "wrote the recovery key %s", s.RecoveryKey)
+	s.ReportStep("backup", "wrote the recovery key %s", s.RecoveryKeyPath)
 	if s.NewRecoveryKey {
-		s.Say("backup", "earlier backups can still be decrypted, but only with the previous key")
+		s.ReportStep("backup", "earlier backups can still be decrypted, but only with the previous key")
 	}
 
 	return nil

@@ -13,7 +13,7 @@ import (
 // created the plane has a depot or its old plane.db. Without either, it is no different from the other replicas.
 func isJoinedReplica() bool {
 	has := func(name string) bool { return exists(filepath.Join(PlaneDir, name)) }
-	return has(datadir.FileReplicaKey) && !has(datadir.FileStore) && !exists(depotSettings)
+	return has(datadir.FileReplicaKey) && !has(datadir.FileStore) && !exists(depotSettingsFile)
 }
 
 // errOnReplica refuses work that needs the depot.
@@ -24,7 +24,7 @@ func errOnReplica(what, command string) error {
 
 // setUpReplica is Run for a joined replica. A depot here would be a second, empty one under the team's URL. Invitations
 // and backups include the depot, so they stay on its host too.
-func (s *server) setUpReplica(ctx context.Context) (*Result, error) {
+func (s *installer) setUpReplica(ctx context.Context) (*Result, error) {
 	switch {
 	case s.NewInvitation:
 		return nil, errOnReplica("write an invitation", "sudo planed setup --new-invitation")
@@ -35,15 +35,15 @@ func (s *server) setUpReplica(ctx context.Context) (*Result, error) {
 	if err := runSteps(ctx, s.checkNoRestore, s.readLayout); err != nil {
 		return nil, err
 	}
-	s.want.depot = ""
+	s.newLayout.depotURL = ""
 
 	err := runSteps(ctx, s.checkUnits, s.checkURL, s.checkPorts, s.checkNotifier,
-		s.undoable(s.installPrograms, s.turnOnAudit, s.startPlane),
-		s.undoable(s.configureNotifier))
+		s.withRollback(s.installPrograms, s.turnOnAudit, s.startPlane),
+		s.withRollback(s.configureNotifier))
 	if err != nil {
 		return nil, err
 	}
 
-	s.Say("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
-	return &Result{Plane: s.plane, Ports: []string{portOf(s.want.plane)}}, ctx.Err()
+	s.ReportStep("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
+	return &Result{Plane: s.plane, Ports: []string{portOf(s.newLayout.planeURL)}}, ctx.Err()
 }

@@ -25,28 +25,28 @@ import (
 )
 
 // restoringFile exists while a restore changes the data, and has its command. The services are disabled for as long.
-const restoringFile = backupSettings + "/restoring"
+const restoringFile = backupSettingsDir + "/restoring"
 
 // RestoreOptions are the further options of Restore.
 type RestoreOptions struct {
 	File string
 	Pin  string // replaces the pin in the recovery key's file
 	// With one of these, as in restore.Options, the server does not wait for a team's administrator.
-	Audit  string
-	Accept bool
+	AuditFile  string
+	SkipReplay bool
 
 	DatabaseLost bool // as in restore.Options
 }
 
 // restoration is one run of Restore.
 type restoration struct {
-	*server
+	*installer
 	RestoreOptions
-	key     recoverykey.Key
-	file    *os.File
-	archive *backup.Archive
-	saved   savedServer
-	unused  bool // the host has another plane, where nobody has logged in
+	key            recoverykey.Key
+	file           *os.File
+	archive        *backup.Archive
+	manifest       backupManifest
+	hasUnusedPlane bool // the host has another plane, where nobody has logged in
 
 	planeSecret, depotSecret secret.Text // empty unless the server waits for an administrator
 	report                   restore.Report
@@ -63,14 +63,14 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	}
 	defer unlock()
 
-	s := &server{Options: o, sources: map[unit]string{}, isRestore: true}
-	r := &restoration{server: s, RestoreOptions: from}
+	s := &installer{Options: o, programByUnit: map[unit]string{}, isRestore: true}
+	r := &restoration{installer: s, RestoreOptions: from}
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
 	defer r.file.Close()
 
-	waits := from.Audit == "" && !from.Accept
+	waits := from.AuditFile == "" && !from.SkipReplay
 	if waits {
 		r.planeSecret = secret.New("fi_")
 		r.depotSecret = secret.New("fd_")
@@ -79,10 +79,10 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
 
-	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
-		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
-		r.takeLaterURL, r.noteOtherURLs, r.writeInvitation, r.finish, r.checkStoreOption,
-		s.readLayout, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
+	err = runSteps(ctx, r.checkExistingPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
+		s.installPrograms, r.begin, r.moveUnusedPlaneAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
+		r.adoptNewerURL, r.noteOtherURLs, r.writeInvitation, r.finish, r.checkStoreOption,
+		s.readLayout, s.stopUsingNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 
 // Unpack verifies a backup, and writes its files into a new directory. It needs neither root nor systemd.
 func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
-	r := &restoration{server: &server{Options: o}, RestoreOptions: from}
+	r := &restoration{installer: &installer{Options: o}, RestoreOptions: from}
 	if err := r.open(context.Background()); err != nil {
 		return datadir.Plane{}, err
 	}
@@ -105,26 +105,26 @@ func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 		return datadir.Plane{}, fault.Of(err).WithHint("pass a directory that does not exist yet to --unpack")
 	}
 
-	err := r.archive.Each(func(name string, _ int64, content io.Reader) error {
+	err := r.archive.Walk(func(name string, _ int64, content io.Reader) error {
 		return tarfiles.Extract(filepath.Join(dir, name), content)
 	})
 	if err != nil {
 		return datadir.Plane{}, err
 	}
 
-	return r.saved.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
+	return r.manifest.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
 }
 
 // open verifies the backup. After a success, the caller must close r.file.
 func (r *restoration) open(ctx context.Context) (err error) {
-	if r.key, err = readRecoveryKey(r.RecoveryKey); err != nil {
+	if r.key, err = readRecoveryKey(r.RecoveryKeyPath); err != nil {
 		return err
 	}
 
 	verifying := r.key
 	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
 	if verifying.Pin == "" {
-		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKey).
+		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKeyPath).
 			WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}
 
@@ -140,12 +140,12 @@ func (r *restoration) open(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot restore %s: %w", r.File, err)
 	}
 
-	r.Say("backup", "verified: %s as of %s", r.saved.Plane.URL, printable.Time(r.saved.At))
-	for _, path := range r.saved.Lacks {
-		r.Say("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
+	r.ReportStep("backup", "verified: %s as of %s", r.manifest.Plane.URL, printable.Time(r.manifest.At))
+	for _, path := range r.manifest.Lacks {
+		r.ReportStep("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}
-	if r.saved.DSNFile != "" {
-		r.Say("backup", "does not include the connection string in %s; the restored plane does not use PostgreSQL, so stop the other replicas, then migrate it to an empty database", r.saved.DSNFile)
+	if r.manifest.DSNFile != "" {
+		r.ReportStep("backup", "does not include the connection string in %s; the restored plane does not use PostgreSQL, so stop the other replicas, then migrate it to an empty database", r.manifest.DSNFile)
 	}
 
 	return nil
@@ -161,34 +161,34 @@ func (r *restoration) verify(key recoverykey.Key) error {
 		return err
 	}
 
-	text, err := r.archive.Read(serverFile, maxFile)
+	text, err := r.archive.ReadFile(serverFile, maxFileSize)
 	if err != nil {
 		return err
 	}
-	if json.Unmarshal(text, &r.saved) != nil || r.saved.Format != savedFormat {
+	if json.Unmarshal(text, &r.manifest) != nil || r.manifest.Format != manifestFormat {
 		return fault.New(fault.Refused, "backup_unusable", "it was written by a newer planed").WithHint("install that version on this host")
 	}
 
 	return nil
 }
 
-// checkPresentPlane keeps a restore from replacing a plane that people use. It chooses the URLs.
-func (r *restoration) checkPresentPlane(ctx context.Context) error {
+// checkExistingPlane keeps a restore from replacing a plane that people use. It chooses the URLs.
+func (r *restoration) checkExistingPlane(ctx context.Context) error {
 	present, err := datadir.Load(PlaneDir)
-	isSame := err == nil && present.CreatedAt.Equal(r.saved.Plane.CreatedAt.Time)
+	isSame := err == nil && present.CreatedAt.Equal(r.manifest.Plane.CreatedAt.Time)
 	switch {
-	case isSame && planeUnit.active(ctx) && !isRestored():
+	case isSame && planeUnit.isActive(ctx) && !isRestorePending():
 		return fault.New(fault.Refused, wire.CodeConflict, "this plane is running, and a restore would undo all its changes since the backup").
 			WithHint("to restore anyway, run systemctl stop planed, then run this command again\nto finish a restore that already started the plane, run: sudo planed setup")
 	case isSame: // the host's own URLs are at least as new
-		settings, err := readFile(depotSettings)
+		settings, err := readFile(depotSettingsFile)
 		r.URL = cmp.Or(r.URL, present.URL)
-		r.DepotURL = cmp.Or(r.DepotURL, setting(settings, "URL"), r.saved.Depot)
+		r.DepotURL = cmp.Or(r.DepotURL, envFileValue(settings, "URL"), r.manifest.Depot)
 		return err
 	}
 
-	r.URL = cmp.Or(r.URL, r.saved.Plane.URL)
-	r.DepotURL = cmp.Or(r.DepotURL, r.saved.Depot)
+	r.URL = cmp.Or(r.URL, r.manifest.Plane.URL)
+	r.DepotURL = cmp.Or(r.DepotURL, r.manifest.Depot)
 	if err != nil { // readLayout reports a damaged file
 		return nil
 	}
@@ -198,18 +198,18 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
 	}
 
-	r.unused = true
+	r.hasUnusedPlane = true
 	return nil
 }
 
 // serverDirs returns the directories of a server. The plane's comes last, because it shows that a host has one.
 func serverDirs() []string {
 	depot, _ := filepath.EvalSymlinks(depotDir) // a missing one stays missing
-	return []string{cmp.Or(depot, depotDir), filepath.Dir(depotSettings), recipientFile, PlaneDir}
+	return []string{cmp.Or(depot, depotDir), filepath.Dir(depotSettingsFile), recipientFile, PlaneDir}
 }
 
 func (r *restoration) checkAuditFile(context.Context) error {
-	if _, err := os.Stat(r.Audit); err != nil && r.Audit != "" {
+	if _, err := os.Stat(r.AuditFile); err != nil && r.AuditFile != "" {
 		return fmt.Errorf("cannot read the audit log: %w", err)
 	}
 	return nil
@@ -218,7 +218,7 @@ func (r *restoration) checkAuditFile(context.Context) error {
 // checkDSNFile refuses early, because the restore needs this file to retire the database, after it has stopped the services.
 func (r *restoration) checkDSNFile(context.Context) error {
 	file, _ := datadir.DSNFile(PlaneDir) // the restore reports a damaged record
-	if file == "" || r.unused || r.DatabaseLost || exists(file) {
+	if file == "" || r.hasUnusedPlane || r.DatabaseLost || exists(file) {
 		return nil
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "cannot reach the plane's database: %s is missing", file).
@@ -238,7 +238,7 @@ func (r *restoration) checkStoreOption(ctx context.Context) error {
 				"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
 }
 
-func (s *server) checkNoRestore(context.Context) error {
+func (s *installer) checkNoRestore(context.Context) error {
 	again, err := readFile(restoringFile)
 	if err != nil || again == "" {
 		return err
@@ -250,10 +250,10 @@ func (s *server) checkNoRestore(context.Context) error {
 // begin keeps a reboot from starting half a server.
 func (r *restoration) begin(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
-		if err := u.control(ctx, "disable"); err != nil {
+		if err := u.systemctl(ctx, "disable"); err != nil {
 			return err
 		}
-		if err := u.control(ctx, "stop"); err != nil {
+		if err := u.systemctl(ctx, "stop"); err != nil {
 			return err
 		}
 	}
@@ -263,16 +263,16 @@ func (r *restoration) begin(ctx context.Context) error {
 		return err
 	}
 
-	return putBackupSetting(restoringFile, []byte(command.Quote("cd", dir)+" && "+sameWithSudo()))
+	return putBackupSetting(restoringFile, []byte(command.Quote("cd", dir)+" && "+sudoCommandLine()))
 }
 
-// setUnusedAside undoes a planed setup that a person has run before the restore.
-func (r *restoration) setUnusedAside(context.Context) error {
-	if !r.unused {
+// moveUnusedPlaneAside undoes a planed setup that a person has run before the restore.
+func (r *restoration) moveUnusedPlaneAside(context.Context) error {
+	if !r.hasUnusedPlane {
 		return nil
 	}
 
-	latest := filepath.Join(BackupDir, backup.Latest)
+	latest := filepath.Join(BackupDir, backup.LatestLink)
 	if (backup.Dir{Path: BackupDir}).LatestName() != "" { // the daily fetch must not replace a real backup with that plane's
 		if err := durable.Remove(latest); err != nil {
 			return err
@@ -285,16 +285,16 @@ func (r *restoration) setUnusedAside(context.Context) error {
 		}
 	}
 
-	r.Say("plane", "moved the unused plane to %s.unused.*", PlaneDir)
+	r.ReportStep("plane", "moved the unused plane to %s.unused.*", PlaneDir)
 	return nil
 }
 
-// feed gives a part of the backup to the command that restores it.
-func (r *restoration) feed(cmd *exec.Cmd, part string, opensWith secret.Text) ([]byte, error) {
+// pipePart gives a part of the backup to the command that restores it.
+func (r *restoration) pipePart(cmd *exec.Cmd, part string, opensWith secret.Text) ([]byte, error) {
 	if !opensWith.Empty() {
 		cmd.Args = append(cmd.Args, opensWith.Digest().Hex())
 	}
-	return writeTo(cmd, func(w io.Writer) error { return r.archive.WritePart(w, part) })
+	return runWithInput(cmd, func(w io.Writer) error { return r.archive.WritePart(w, part) })
 }
 
 func (r *restoration) restorePlane(ctx context.Context) error {
@@ -303,9 +303,9 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		return err
 	}
 
-	cmd := commandAs(ctx, account, planeUnit.program(ctx), "restore-part", "--data", PlaneDir)
-	if r.Audit != "" {
-		audit, err := os.Open(r.Audit)
+	cmd := commandAs(ctx, account, planeUnit.programPath(ctx), "restore-part", "--data", PlaneDir)
+	if r.AuditFile != "" {
+		audit, err := os.Open(r.AuditFile)
 		if err != nil {
 			return err
 		}
@@ -318,7 +318,7 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		cmd.Args = append(cmd.Args, "--database-lost")
 	}
 
-	report, err := r.feed(cmd, planePart, r.planeSecret)
+	report, err := r.pipePart(cmd, planePart, r.planeSecret)
 	if err != nil {
 		return err
 	}
@@ -327,19 +327,19 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		return err
 	}
 
-	r.Say("plane", "restored in %s, with the pin %s", PlaneDir, r.plane.CAPin)
+	r.ReportStep("plane", "restored in %s, with the pin %s", PlaneDir, r.plane.CAPin)
 	return json.Unmarshal(report, &r.report)
 }
 
-// takeLaterURL gives the plane the URL to which its machines have moved since the backup.
-func (r *restoration) takeLaterURL(context.Context) (err error) {
+// adoptNewerURL gives the plane the URL to which its machines have moved since the backup.
+func (r *restoration) adoptNewerURL(context.Context) (err error) {
 	was := r.plane.URL
-	if was == r.want.plane {
+	if was == r.newLayout.planeURL {
 		return nil
 	}
-	restoreOwner := datadir.KeepOwner(PlaneDir)
+	restoreOwner := datadir.PreserveFileOwner(PlaneDir)
 	r.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
-		p.URL = r.want.plane
+		p.URL = r.newLayout.planeURL
 		p.Former = slices.DeleteFunc(slices.Insert(p.Former, 0, was), func(url string) bool { return url == p.URL })
 	})
 	return cmp.Or(err, restoreOwner())
@@ -348,18 +348,18 @@ func (r *restoration) takeLaterURL(context.Context) (err error) {
 // noteOtherURLs gives the way back, because a repeated restore keeps the host's URLs.
 func (r *restoration) noteOtherURLs(context.Context) error {
 	const note = "has the URL %s; if the machines have not moved there, run systemctl stop planed, then run this command again with %s %s"
-	if r.want.plane != r.saved.Plane.URL {
-		r.Say("plane", note, r.want.plane, "--url", r.saved.Plane.URL)
+	if r.newLayout.planeURL != r.manifest.Plane.URL {
+		r.ReportStep("plane", note, r.newLayout.planeURL, "--url", r.manifest.Plane.URL)
 	}
-	if saved, err := wire.NormalizePlaneURL(r.saved.Depot); err == nil && r.want.depot != saved {
-		r.Say("depot", note, r.want.depot, "--depot-url", saved)
+	if saved, err := wire.NormalizePlaneURL(r.manifest.Depot); err == nil && r.newLayout.depotURL != saved {
+		r.ReportStep("depot", note, r.newLayout.depotURL, "--depot-url", saved)
 	}
 	return nil
 }
 
 func (r *restoration) restoreDepot(ctx context.Context) error {
 	if !exists(depotDir) { // systemd chooses the depot's account
-		_, err := run(ctx, "systemd-run", "--collect", "--service-type=oneshot", "-pDynamicUser=yes", "-pUser="+string(depotUnit),
+		_, err := runProgram(ctx, "systemd-run", "--collect", "--service-type=oneshot", "-pDynamicUser=yes", "-pUser="+string(depotUnit),
 			"-pStateDirectory="+filepath.Base(depotDir), "-pStateDirectoryMode=0700", "true")
 		if err != nil {
 			return err
@@ -367,7 +367,7 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 	}
 
 	err := withDepotd(ctx, "restore-part", func(cmd *exec.Cmd) error {
-		_, err := r.feed(cmd, depotPart, r.depotSecret)
+		_, err := r.pipePart(cmd, depotPart, r.depotSecret)
 		return err
 	})
 	if err != nil {
@@ -378,7 +378,7 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 		return err
 	}
 
-	r.Say("depot", "restored in %s, with the pin %s", depotDir, r.depotPin)
+	r.ReportStep("depot", "restored in %s, with the pin %s", depotDir, r.depotPin)
 	return nil
 }
 
@@ -389,20 +389,20 @@ func (r *restoration) writeInvitation(context.Context) error {
 	if err := r.putInvitation(r.planeSecret, r.depotSecret); err != nil {
 		return err
 	}
-	r.Say("invitation", "wrote %s; it is valid until the server is up to date", r.InviteFile)
+	r.ReportStep("invitation", "wrote %s; it is valid until the server is up to date", r.InviteFile)
 	return nil
 }
 
 // finish leaves a host on which Run can do the rest.
 func (r *restoration) finish(ctx context.Context) error {
 	if !exists(recipientFile) {
-		if err := keepRecipient(r.key); err != nil {
+		if err := saveRecipient(r.key); err != nil {
 			return err
 		}
-		r.Say("backup", "future backups are encrypted for %s; if you have since replaced that key, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
+		r.ReportStep("backup", "future backups are encrypted for %s; if you have since replaced that key, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKeyPath)
 	}
 
-	if err := recordBackup(r.saved.At, r.saved.Plane); err != nil {
+	if err := recordBackup(r.manifest.At, r.manifest.Plane); err != nil {
 		return err
 	}
 	if err := r.renewAuditFile(ctx); err != nil {
@@ -425,25 +425,25 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 		return err
 	}
 
-	if sink != options.inConfig("audit-sink") { // only root writes the unit
+	if sink != options.configValue("audit-sink") { // only root writes the unit
 		if err := makeDirFor(account, filepath.Dir(sink)); err != nil {
 			return err
 		}
 	}
 
 	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() {
-		_, err := output(commandAs(ctx, account, "mkdir", "-p", filepath.Dir(sink)))
+		_, err := commandOutput(commandAs(ctx, account, "mkdir", "-p", filepath.Dir(sink)))
 		if err != nil && filepath.Dir(sink) != filepath.Dir(auditFile) { // systemd creates the usual directory
-			r.Say("audit", "create the parent directory of %s for the plane's account", sink)
+			r.ReportStep("audit", "create the parent directory of %s for the plane's account", sink)
 		}
 		return nil
 	}
 
-	aside := restore.FreeName(sink + ".before-restore")
-	if _, err := output(commandAs(ctx, account, "mv", sink, aside)); err != nil {
+	aside := restore.UnusedPath(sink + ".before-restore")
+	if _, err := commandOutput(commandAs(ctx, account, "mv", sink, aside)); err != nil {
 		return err
 	}
 
-	r.Say("audit", "the audit file from before this restore was moved to %s; use it for --replay-audit", aside)
+	r.ReportStep("audit", "the audit file from before this restore was moved to %s; use it for --replay-audit", aside)
 	return nil
 }

@@ -28,42 +28,42 @@ const lockFile = "/run/planed-setup.lock"
 
 // Options are the options of Run. The URLs are as the person has typed them.
 type Options struct {
-	URL, DepotURL  string // DepotURL can be empty, and so can the URL of an existing plane
-	Owner          string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
-	DefaultOwner   string
-	InviteFile     string // an absolute path
-	InviteUID      int    // the account that gets the file
-	NewInvitation  bool
-	RecoveryKey    string // the absolute path of its file
-	NewRecoveryKey bool
-	Notify         NotifyOptions
-	// Say reports a step when it is done.
-	Say func(subject, format string, args ...any)
+	URL, DepotURL   string // DepotURL can be empty, and so can the URL of an existing plane
+	Owner           string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
+	DefaultOwner    string
+	InviteFile      string // an absolute path
+	InviteUID       int    // the account that gets the file
+	NewInvitation   bool
+	RecoveryKeyPath string // the absolute path of its file
+	NewRecoveryKey  bool
+	Notify          NotifyOptions
+	// ReportStep reports a step when it is done.
+	ReportStep func(subject, format string, args ...any)
 }
 
 // Result describes the host after Run.
 type Result struct {
 	Plane datadir.Plane
 	// Invited is false if the plane has people already, and so Run has written no invitation.
-	Invited bool
-	RootKey string // the path of the root key, if it is still in the data directory
-	Ports   []string
-	// RecoveryKey is the path of that key, if it is still on the host.
-	RecoveryKey  string
-	LatestBackup string          // as an argument of scp; empty on a joined replica
-	Restored     *restore.Report // nil after Run
-	// Doubts has an error for each URL that does not lead from this host to its server.
-	Doubts []error
+	Invited     bool
+	RootKeyPath string // the path of the root key, if it is still in the data directory
+	Ports       []string
+	// RecoveryKeyPath is the path of that key, if it is still on the host.
+	RecoveryKeyPath string
+	LatestBackup    string          // as an argument of scp; empty on a joined replica
+	Restored        *restore.Report // nil after Run
+	// URLErrors has an error for each URL that does not lead from this host to its server.
+	URLErrors []error
 }
 
-// server is one run.
-type server struct {
+// installer is one run.
+type installer struct {
 	Options
-	was, want layout
-	plane     datadir.Plane
-	depotPin  string
-	sources   map[unit]string // the programs of the units that Run installs
-	isRestore bool
+	oldLayout, newLayout urlLayout
+	plane                datadir.Plane
+	depotPin             string
+	programByUnit        map[unit]string // the programs of the units that Run installs
+	isRestore            bool
 	// backupIsOutdated means that this run has changed settings that a restore needs.
 	backupIsOutdated bool
 }
@@ -80,19 +80,19 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	defer unlock()
 
-	s := &server{Options: o, sources: map[unit]string{}}
+	s := &installer{Options: o, programByUnit: map[unit]string{}}
 	if isJoinedReplica() && o.DepotURL == "" {
 		return s.setUpReplica(ctx)
 	}
 
 	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
-		s.undoable(s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
-		s.undoable(s.configureNotifier))
+		s.withRollback(s.installPrograms, s.createPlane, s.stopUsingNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
+		s.withRollback(s.configureNotifier))
 	if err != nil {
 		return nil, err
 	}
 
-	invited, err := s.invite(ctx)
+	invited, err := s.issueInvitation(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -131,16 +131,16 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (s *server) result(ctx context.Context) *Result {
-	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)})}
-	s.tryURLs(ctx, result)
-	if exists(rootKey) {
-		result.RootKey = rootKey
+func (s *installer) result(ctx context.Context) *Result {
+	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.newLayout.planeURL), portOf(s.newLayout.depotURL)})}
+	s.probeURLs(ctx, result)
+	if exists(rootKeyFile) {
+		result.RootKeyPath = rootKeyFile
 	}
-	if exists(s.RecoveryKey) {
-		result.RecoveryKey = s.RecoveryKey
+	if exists(s.RecoveryKeyPath) {
+		result.RecoveryKeyPath = s.RecoveryKeyPath
 	}
-	result.LatestBackup = net.JoinHostPort(hostOf(s.want.plane), filepath.Join(BackupDir, backup.Latest)) // scp also needs brackets around IPv6
+	result.LatestBackup = net.JoinHostPort(hostOf(s.newLayout.planeURL), filepath.Join(BackupDir, backup.LatestLink)) // scp also needs brackets around IPv6
 	return result
 }
 
@@ -170,62 +170,62 @@ func checkHost() error {
 	}
 	if os.Geteuid() != 0 {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only root can set up, back up or restore the services").
-			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", sameWithSudo())
+			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", sudoCommandLine())
 	}
 	return nil
 }
 
-// sameWithSudo returns the running command for a hint.
-func sameWithSudo() string {
+// sudoCommandLine returns the running command for a hint.
+func sudoCommandLine() string {
 	self, _ := os.Executable() // sudo does not search the person's PATH
 	return command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...)
 }
 
-func (s *server) readLayout(context.Context) (err error) {
+func (s *installer) readLayout(context.Context) (err error) {
 	if s.plane, err = datadir.Load(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	settings, err := readFile(depotSettings)
+	settings, err := readFile(depotSettingsFile)
 	if err != nil {
 		return err
 	}
 
-	s.was.plane = s.plane.URL
+	s.oldLayout.planeURL = s.plane.URL
 	s.URL = cmp.Or(s.URL, s.plane.URL)
-	s.was.depot, _ = wire.NormalizePlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
-	s.want, err = wantedLayout(s.Options, s.was)
+	s.oldLayout.depotURL, _ = wire.NormalizePlaneURL(envFileValue(settings, "URL")) // a depot without a valid URL gets one
+	s.newLayout, err = wantedLayout(s.Options, s.oldLayout)
 	return err
 }
 
-func (s *server) checkUnits(ctx context.Context) error {
+func (s *installer) checkUnits(ctx context.Context) error {
 	if err := reloadUnits(ctx); err != nil {
 		return err
 	}
 
-	for _, u := range slices.Sorted(maps.Keys(s.want.listeners())) {
+	for _, u := range slices.Sorted(maps.Keys(s.newLayout.listenAddrs())) {
 		state := u.property(ctx, "LoadState")
 		hint := "systemctl status " + string(u)
 		switch {
-		case u.isOurs(ctx, state):
-			source, err := u.source()
+		case u.isManagedBySetup(ctx, state):
+			source, err := u.sourceProgram()
 			if err != nil {
 				return err
 			}
-			s.sources[u] = source
+			s.programByUnit[u] = source
 			continue
 		case state == "loaded":
 			continue
 		case state == "masked":
 			hint = "systemctl unmask " + string(u)
 		case u == nginxUnit:
-			hint = installNginx
+			hint = installNginxHint
 		}
 
 		return fault.New(fault.NotFound, wire.CodeNotFound, "cannot use the service %s: its unit is %s", u, state).WithHint("%s", hint)
 	}
 
-	if s.want.sharesPort() {
+	if s.newLayout.sharesPort() {
 		return s.checkNginx(ctx)
 	}
 
@@ -233,12 +233,12 @@ func (s *server) checkUnits(ctx context.Context) error {
 }
 
 // ownAddresses returns where our services listen now. A run that was interrupted can have moved only some of them.
-func (s *server) ownAddresses(ctx context.Context) map[string]bool {
-	listeners := s.was.listeners()
+func (s *installer) ownAddresses(ctx context.Context) map[string]bool {
+	listeners := s.oldLayout.listenAddrs()
 	if exists(planeDropIn) {
-		listeners[planeUnit] = innerPlane
-	} else if s.was.plane != "" {
-		listeners[planeUnit] = ":" + portOf(s.was.plane)
+		listeners[planeUnit] = innerPlaneAddr
+	} else if s.oldLayout.planeURL != "" {
+		listeners[planeUnit] = ":" + portOf(s.oldLayout.planeURL)
 	}
 
 	if !exists(nginxFile()) {
@@ -247,12 +247,12 @@ func (s *server) ownAddresses(ctx context.Context) map[string]bool {
 
 	ours := map[string]bool{}
 	for u, addr := range listeners {
-		ours[addr] = ours[addr] || u.active(ctx)
+		ours[addr] = ours[addr] || u.isActive(ctx)
 	}
 
-	settings, _ := readFile(depotSettings) // readLayout has reported any error
-	for former := range strings.SplitSeq(setting(settings, formerListen), ",") {
-		if _, port, err := net.SplitHostPort(former); err == nil && depotUnit.active(ctx) {
+	settings, _ := readFile(depotSettingsFile) // readLayout has reported any error
+	for former := range strings.SplitSeq(envFileValue(settings, formerListen), ",") {
+		if _, port, err := net.SplitHostPort(former); err == nil && depotUnit.isActive(ctx) {
 			ours[":"+port] = true
 		}
 	}
@@ -261,9 +261,9 @@ func (s *server) ownAddresses(ctx context.Context) map[string]bool {
 }
 
 // checkPorts accepts a port that is in use only if one of our services has it.
-func (s *server) checkPorts(ctx context.Context) error {
+func (s *installer) checkPorts(ctx context.Context) error {
 	ours := s.ownAddresses(ctx)
-	listeners := s.want.listeners()
+	listeners := s.newLayout.listenAddrs()
 	for _, u := range slices.Sorted(maps.Keys(listeners)) {
 		err := tryListen(listeners[u])
 		if err == nil || ours[listeners[u]] {
@@ -274,9 +274,9 @@ func (s *server) checkPorts(ctx context.Context) error {
 		hint := fmt.Sprintf("to see which program is using the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
 		switch {
 		case s.isRestore: // the machines would not find another port
-		case u == depotUnit && !s.want.sharesPort():
+		case u == depotUnit && !s.newLayout.sharesPort():
 			hint += ", or choose another port in --depot-url"
-		case u == nginxUnit || !s.want.sharesPort():
+		case u == nginxUnit || !s.newLayout.sharesPort():
 			hint += ", or choose another port in --url"
 		}
 
@@ -286,29 +286,29 @@ func (s *server) checkPorts(ctx context.Context) error {
 	return nil
 }
 
-// tryURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
-func (s *server) tryURLs(ctx context.Context, result *Result) {
+// probeURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
+func (s *installer) probeURLs(ctx context.Context, result *Result) {
 	try := func(url, port, pin string, moreProtocols ...string) error {
 		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), port), url, pin, moreProtocols...); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("cannot reach %s from this host: %w", url, err)
 		}
 		return nil
 	}
-	plane, depot := s.want.plane, s.want.depot
+	plane, depot := s.newLayout.planeURL, s.newLayout.depotURL
 
 	if err := try(plane, portOf(plane), s.plane.CAPin); err != nil {
-		result.Doubts = append(result.Doubts, err)
+		result.URLErrors = append(result.URLErrors, err)
 	}
 
 	err := try(depot, portOf(depot), s.depotPin)
-	mayFallBack := portOf(plane) == "443" && !s.want.sharesPort() && len(result.Doubts) == 0
+	mayFallBack := portOf(plane) == "443" && !s.newLayout.sharesPort() && len(result.URLErrors) == 0
 	switch {
 	case err == nil:
 	case mayFallBack && try(depot, "443", s.depotPin, alpn.Depot) == nil:
-		s.Say("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
+		s.ReportStep("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
 		result.Ports = []string{"443"}
 	default:
-		result.Doubts = append(result.Doubts, err)
+		result.URLErrors = append(result.URLErrors, err)
 	}
 }
 

@@ -20,19 +20,19 @@ var ErrUndoFailed = errors.New("machines may be unable to check in, because rest
 // previous version of each, with its owner, mode and label.
 type checkpoint struct {
 	files        map[unit][]string
-	active       map[unit]bool
+	wasActive    map[unit]bool
 	nginxEnabled bool
 }
 
-func previous(path string) string {
+func previousVersionPath(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".previous")
 }
 
-// undoable returns a step that runs the given steps. After a failure or an interrupt on a working server, it puts the services
+// withRollback returns a step that runs the given steps. After a failure or an interrupt on a working server, it puts the services
 // back as they were, because machines cannot check in while the plane is between two layouts.
-func (s *server) undoable(steps ...func(context.Context) error) func(context.Context) error {
+func (s *installer) withRollback(steps ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		servesMachines := s.plane.URL == s.want.plane && planeUnit.active(ctx)
+		servesMachines := s.plane.URL == s.newLayout.planeURL && planeUnit.isActive(ctx)
 		if !servesMachines {
 			return runSteps(ctx, steps...)
 		}
@@ -54,7 +54,7 @@ func (s *server) undoable(steps ...func(context.Context) error) func(context.Con
 				WithHint("%s", fault.Of(err).Hint)
 		}
 		if changed {
-			s.Say("undo", "restored the previous settings; the plane is running at %s", s.want.plane)
+			s.ReportStep("undo", "restored the previous settings; the plane is running at %s", s.newLayout.planeURL)
 		}
 
 		return failure
@@ -64,19 +64,19 @@ func (s *server) undoable(steps ...func(context.Context) error) func(context.Con
 func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 	c := &checkpoint{
 		files: map[unit][]string{
-			planeUnit: {planeUnit.localProgram(), planeUnit.localFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
-			depotUnit: {depotUnit.localProgram(), depotUnit.localFile(), depotSettings},
+			planeUnit: {planeUnit.localProgram(), planeUnit.localUnitFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
+			depotUnit: {depotUnit.localProgram(), depotUnit.localUnitFile(), depotSettingsFile},
 			nginxUnit: {nginxFile(), nginxDropIn},
 		},
-		active:       map[unit]bool{},
+		wasActive:    map[unit]bool{},
 		nginxEnabled: nginxUnit.property(ctx, "UnitFileState") == "enabled",
 	}
 
 	c.discard() // a killed setup leaves its links behind
 	for u, paths := range c.files {
-		c.active[u] = u.active(ctx)
+		c.wasActive[u] = u.isActive(ctx)
 		for _, path := range paths {
-			if err := os.Link(path, previous(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Link(path, previousVersionPath(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return c, err
 			}
 		}
@@ -88,14 +88,14 @@ func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 func (c *checkpoint) discard() {
 	for _, paths := range c.files {
 		for _, path := range paths {
-			os.Remove(previous(path))
+			os.Remove(previousVersionPath(path))
 		}
 	}
 }
 
 func isChanged(path string) bool {
 	now, errNow := os.Lstat(path)
-	before, errBefore := os.Lstat(previous(path))
+	before, errBefore := os.Lstat(previousVersionPath(path))
 	if errNow != nil || errBefore != nil {
 		return (errNow == nil) != (errBefore == nil)
 	}
@@ -108,9 +108,9 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 	replaced := map[unit]bool{}
 	for _, u := range []unit{planeUnit, depotUnit, nginxUnit} {
 		replaced[u] = slices.ContainsFunc(c.files[u], isChanged)
-		changed = changed || replaced[u] || c.active[u] != u.active(ctx)
+		changed = changed || replaced[u] || c.wasActive[u] != u.isActive(ctx)
 		if replaced[u] && u != nginxUnit { // nginx may serve other sites
-			errs = append(errs, u.control(ctx, "stop"))
+			errs = append(errs, u.systemctl(ctx, "stop"))
 		}
 		for _, path := range c.files[u] {
 			errs = append(errs, restoreFile(path))
@@ -127,8 +127,8 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 	}
 
 	for _, u := range []unit{planeUnit, depotUnit} {
-		if c.active[u] {
-			errs = append(errs, await(ctx, func() error { // nginx frees its port a moment after the reload
+		if c.wasActive[u] {
+			errs = append(errs, retryUntilStarted(ctx, func() error { // nginx frees its port a moment after the reload
 				_, err := u.start(ctx)
 				return err
 			}))
@@ -142,19 +142,19 @@ func restoreFile(path string) error {
 	if !isChanged(path) {
 		return nil
 	}
-	if _, err := os.Lstat(previous(path)); err != nil {
+	if _, err := os.Lstat(previousVersionPath(path)); err != nil {
 		return durable.Remove(path)
 	}
-	return durable.Rename(previous(path), path)
+	return durable.Rename(previousVersionPath(path), path)
 }
 
 func (c *checkpoint) restoreNginx(ctx context.Context) error {
 	var err error
 	if !c.nginxEnabled {
-		err = nginxUnit.control(ctx, "disable")
+		err = nginxUnit.systemctl(ctx, "disable")
 	}
-	if c.active[nginxUnit] {
-		return errors.Join(err, nginxUnit.control(ctx, "reload-or-restart"))
+	if c.wasActive[nginxUnit] {
+		return errors.Join(err, nginxUnit.systemctl(ctx, "reload-or-restart"))
 	}
-	return errors.Join(err, nginxUnit.control(ctx, "stop"))
+	return errors.Join(err, nginxUnit.systemctl(ctx, "stop"))
 }

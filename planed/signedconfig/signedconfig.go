@@ -8,8 +8,8 @@
 //
 //   - The values are kept in two places: in the store as statements, and in the data directory
 //     (plane.json and the certificate files). The rotation in the store decides which version is valid.
-//     The data directory changes last, in Erase, by one rename of plane.json. After a crash before the
-//     rename, Erase runs again. After a crash that follows the rename, Erase has nothing left to do.
+//     The data directory changes last, in EraseAllExcept, by one rename of plane.json. After a crash before the
+//     rename, EraseAllExcept runs again. After a crash that follows the rename, EraseAllExcept has nothing left to do.
 //   - A machine reports which versions it uses. It reports a new version only after it
 //     has reached the plane with the new value. Narrowing depends on these reports, so it
 //     never locks out a machine that could not reach the plane with the new value.
@@ -36,41 +36,41 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// States reads the state of a rotation.
-type States interface {
+// StateReader reads the state of a rotation.
+type StateReader interface {
 	RotationState(ctx context.Context, kind string) (rotation.State, error)
 }
 
-// Now describes the version of one material that machines should hold at present.
-type Now struct {
+// Target describes the version of one material that machines should hold at present.
+type Target struct {
 	Version     int64
-	Signed      rotation.Signed // the statement to fetch, or zero if there is none
-	Changing    bool            // a rotation is running
-	Retires     bool            // a rotation is phasing out another version
-	RollingBack int64           // during a rollback, machines on versions below this one need no update
+	Signed      rotation.SignedStatement // the statement to fetch, or zero if there is none
+	IsRotating  bool                     // a rotation is running
+	IsRetiring  bool                     // a rotation is phasing out another version
+	RollingBack int64                    // during a rollback, machines on versions below this one need no update
 }
 
-// Want returns the version that a machine should fetch. ok is false if the machine
+// VersionToFetch returns the version that a machine should fetch. ok is false if the machine
 // has it, or if there is no statement to fetch.
-func (n *Now) Want(has int64) (version int64, ok bool) {
+func (n *Target) VersionToFetch(has int64) (version int64, ok bool) {
 	if n == nil || n.Signed.IsZero() || n.Version == has {
 		return 0, false
 	}
 	return n.Version, true
 }
 
-// Counted returns the values for machine.CheckIn.Wanted and RollingBack: the target version, and the lowest version
+// CheckInVersions returns the values for machine.CheckIn.TargetVersions and RollingBack: the target version, and the lowest version
 // that the rotation is phasing out. Both are 0 if no version is being phased out.
-func (n *Now) Counted() (wanted, rollingBack int64) {
-	if n == nil || !n.Retires {
+func (n *Target) CheckInVersions() (wanted, rollingBack int64) {
+	if n == nil || !n.IsRetiring {
 		return 0, 0
 	}
 	return n.Version, n.RollingBack
 }
 
-func nowOf(s rotation.State) *Now {
-	n := &Now{Version: s.Target(), Signed: s.Given(), Changing: s.Running(), Retires: s.Retiring() != 0}
-	if s.Running() && s.Run.Back {
+func targetOf(s rotation.State) *Target {
+	n := &Target{Version: s.TargetVersion(), Signed: s.TargetStatement(), IsRotating: s.Running(), IsRetiring: s.RetiringVersion() != 0}
+	if s.Running() && s.Run.RollingBack {
 		n.RollingBack = s.Run.To
 	}
 	return n
@@ -78,23 +78,23 @@ func nowOf(s rotation.State) *Now {
 
 func digest(value string) secret.Digest { return sha256.Sum256([]byte(value)) }
 
-// Read parses a signed statement. It returns an error if the statement is for another kind of
+// ParseStatement parses a signed statement. It returns an error if the statement is for another kind of
 // material. It does not verify the signature.
-func Read(kind string, s rotation.Signed) (*wire.Statement, rotation.Signing, error) {
+func ParseStatement(kind string, s rotation.SignedStatement) (*wire.Statement, rotation.SignedValue, error) {
 	st, err := wire.ParseStatement([]byte(s.Statement))
 	switch {
 	case err != nil:
-		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: %w", err)
+		return nil, rotation.SignedValue{}, fmt.Errorf("cannot use the signed statement: %w", err)
 	case st.Kind != kind:
-		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: it is for the %s setting", st.Kind)
+		return nil, rotation.SignedValue{}, fmt.Errorf("cannot use the signed statement: it is for the %s setting", st.Kind)
 	}
 
 	d, err := digestOf(st)
 	if err != nil {
-		return nil, rotation.Signing{}, err
+		return nil, rotation.SignedValue{}, err
 	}
 
-	return st, rotation.Signing{Signed: s, Holding: rotation.Holding{Version: st.Version, Digest: d}}, nil
+	return st, rotation.SignedValue{SignedStatement: s, VersionDigest: rotation.VersionDigest{Version: st.Version, Digest: d}}, nil
 }
 
 func digestOf(st *wire.Statement) (secret.Digest, error) {
@@ -111,10 +111,10 @@ func digestOf(st *wire.Statement) (secret.Digest, error) {
 	return rootDigest(root), nil
 }
 
-// loaded returns the primary and secondary values in the plane's data directory, with the version numbers that
+// localVersions returns the primary and secondary values in the plane's data directory, with the version numbers that
 // s assigns to them. "value" is the digest of the active value. "has" reports whether the value with a given
 // digest is available locally.
-func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.Holding, secondary *rotation.Holding) {
+func localVersions(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.VersionDigest, secondary *rotation.VersionDigest) {
 	known := func(d secret.Digest) int64 {
 		if r := s.Run; s.Running() && d == r.FromDigest {
 			return r.From
@@ -124,15 +124,15 @@ func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool)
 		if d == s.Digest && s.Version > 0 {
 			return s.Version
 		}
-		return s.High + 1 // an unknown value (the initial one, or a manual change) gets a new version
+		return s.HighestVersion + 1 // an unknown value (the initial one, or a manual change) gets a new version
 	}
 
-	primary = rotation.Holding{Version: known(value), Digest: value}
+	primary = rotation.VersionDigest{Version: known(value), Digest: value}
 	if !s.Running() {
 		return primary, nil
 	}
 
-	for _, h := range []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}} {
+	for _, h := range []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}} {
 		if h.Version != primary.Version && !h.Digest.IsZero() && has(h.Digest) {
 			return primary, &h
 		}

@@ -22,7 +22,7 @@ import (
 
 // Authority is the plane's certificate authority.
 type Authority interface {
-	Current() *ca.Server
+	Current() *ca.Authority
 	// Retire stops trusting the given roots and reloads the CA files.
 	Retire(roots []*x509.Certificate) error
 }
@@ -30,15 +30,15 @@ type Authority interface {
 // Trust holds the plane's trust roots. It implements rotation.SharedSetting.
 type Trust struct {
 	Dir       string
-	Store     States
+	Store     StateReader
 	Authority Authority
-	// Planes checks that a signed statement lists all of the plane's URLs.
-	Planes func(*wire.Statement) error
-	Time   func() time.Time
+	// CheckURLs checks that a signed statement lists all of the plane's URLs.
+	CheckURLs func(*wire.Statement) error
+	Clock     func() time.Time
 
-	now      atomic.Pointer[Now]
-	byNumber atomic.Pointer[map[int64]secret.Digest]
-	retired  []*x509.Certificate // the roots that were last passed to Authority.Retire
+	target          atomic.Pointer[Target]
+	digestByVersion atomic.Pointer[map[int64]secret.Digest]
+	retiredRoots    []*x509.Certificate // the roots that were last passed to Authority.Retire
 }
 
 var _ rotation.SharedSetting = (*Trust)(nil)
@@ -56,15 +56,15 @@ func usesSystemRoots(s rotation.State) bool {
 
 // HoldsOwnRoot reports whether a machine with this version of the roots is known to trust the plane's own root.
 func HoldsOwnRoot(s rotation.State, version int64) bool {
-	st, _, err := Read(wire.MaterialTrust, s.Given())
+	st, _, err := ParseStatement(wire.MaterialTrust, s.TargetStatement())
 	return err == nil && st.Version == version && st.RootsPEM != wire.SystemRoots
 }
 
-// has reports whether the plane can use the value with this digest.
-func (t *Trust) has(d secret.Digest) bool { return d == systemRoots || t.find(d) != nil }
+// canUse reports whether the plane can use the value with this digest.
+func (t *Trust) canUse(d secret.Digest) bool { return d == systemRoots || t.findRoot(d) != nil }
 
-// Now is the version of the roots that machines should hold.
-func (t *Trust) Now() *Now { return t.now.Load() }
+// Target is the version of the roots that machines should hold.
+func (t *Trust) Target() *Target { return t.target.Load() }
 
 // rootOf returns the root certificate in a statement, which must contain exactly one.
 func rootOf(st *wire.Statement) (*x509.Certificate, error) {
@@ -87,10 +87,10 @@ func rootOf(st *wire.Statement) (*x509.Certificate, error) {
 
 func rootDigest(c *x509.Certificate) secret.Digest { return sha256.Sum256(c.Raw) }
 
-// find returns the root with this digest, or nil if the authority does not have it.
-func (t *Trust) find(d secret.Digest) *x509.Certificate {
+// findRoot returns the root with this digest, or nil if the authority does not have it.
+func (t *Trust) findRoot(d secret.Digest) *x509.Certificate {
 	a := t.Authority.Current()
-	for _, c := range append([]*x509.Certificate{a.Root}, a.Roots...) {
+	for _, c := range append([]*x509.Certificate{a.Root}, a.ExtraRoots...) {
 		if rootDigest(c) == d {
 			return c
 		}
@@ -100,7 +100,7 @@ func (t *Trust) find(d secret.Digest) *x509.Certificate {
 
 // Load implements rotation.SharedSetting. It returns the roots that the certificate authority has
 // already read from its files.
-func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+func (t *Trust) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	s, err := t.Store.RotationState(context.Background(), wire.MaterialTrust)
 	if err != nil {
 		return primary, nil, nil, err
@@ -109,15 +109,15 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	if usesSystemRoots(s) {
 		value = systemRoots
 	}
-	primary, secondary = loaded(s, value, t.has)
+	primary, secondary = localVersions(s, value, t.canUse)
 	return primary, secondary, func() {}, nil
 }
 
-// Make implements rotation.SharedSetting. It returns the version and digest of the new root in the rotation's signed
+// PrepareVersion implements rotation.SharedSetting. It returns the version and digest of the new root in the rotation's signed
 // statement. It does not create the root; "planed ca new-root" must already have done that.
-func (t *Trust) Make(version int64) (rotation.Holding, error) {
-	h, err := made(t.Store, wire.MaterialTrust, version)
-	if err == nil && !t.has(h.Digest) {
+func (t *Trust) PrepareVersion(version int64) (rotation.VersionDigest, error) {
+	h, err := signedNewValue(t.Store, wire.MaterialTrust, version)
+	if err == nil && !t.canUse(h.Digest) {
 		return h, errors.New("the new root in the signed statement is no longer on the plane's host; run planed ca new-root to create one")
 	}
 	return h, err
@@ -126,9 +126,9 @@ func (t *Trust) Make(version int64) (rotation.Holding, error) {
 // Apply implements rotation.SharedSetting. In the narrow step, the plane stops trusting the retired
 // root.
 func (t *Trust) Apply(s rotation.State) (versions []int64) {
-	living := []rotation.Holding{{Version: s.Version, Digest: s.Digest}}
+	living := []rotation.VersionDigest{{Version: s.Version, Digest: s.Digest}}
 	if s.Running() {
-		living = []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
+		living = []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
 	}
 
 	known := map[int64]secret.Digest{}
@@ -136,73 +136,73 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	for _, h := range living {
 		known[h.Version] = h.Digest
 		switch {
-		case !t.has(h.Digest):
+		case !t.canUse(h.Digest):
 		case s.Accepts(h.Version, h.Digest):
 			versions = append(versions, h.Version)
 		case s.Running() && s.Run.Step == wire.StepNarrow && s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots:
-			retired = append(retired, t.find(h.Digest))
+			retired = append(retired, t.findRoot(h.Digest))
 		}
 	}
 
-	t.byNumber.Store(&known)
-	t.now.Store(nowOf(s))
-	if !slices.EqualFunc(retired, t.retired, (*x509.Certificate).Equal) {
+	t.digestByVersion.Store(&known)
+	t.target.Store(targetOf(s))
+	if !slices.EqualFunc(retired, t.retiredRoots, (*x509.Certificate).Equal) {
 		if err := t.Authority.Retire(retired); err != nil {
-			return nil // the retired roots are still trusted, so Prove will fail and the engine will report this
+			return nil // the retired roots are still trusted, so VerifyRefused will fail and the engine will report this
 		}
-		t.retired = retired
+		t.retiredRoots = retired
 	}
 
 	return versions
 }
 
-func (t *Trust) digest(version int64) secret.Digest {
-	if m := t.byNumber.Load(); m != nil {
+func (t *Trust) digestOfVersion(version int64) secret.Digest {
+	if m := t.digestByVersion.Load(); m != nil {
 		return (*m)[version]
 	}
 	return secret.Digest{}
 }
 
-// Outdates reports whether a client that trusts these roots (wire.HeaderRoots) is missing the root that machines
+// IsClientOutdated reports whether a client that trusts these roots (wire.HeaderRoots) is missing the root that machines
 // should hold. It is false if the client or the machines use the system's roots.
-func (t *Trust) Outdates(roots string) bool {
+func (t *Trust) IsClientOutdated(roots string) bool {
 	if roots == "" {
 		return false
 	}
-	target := t.find(t.digest(t.Now().Version))
+	target := t.findRoot(t.digestOfVersion(t.Target().Version))
 	return target != nil && !slices.Contains(strings.Fields(roots), cahint.ForKeyID(target.SubjectKeyId))
 }
 
-// Prove checks that the plane's server and machine certificates verify against the remaining root alone, as
+// VerifyRefused checks that the plane's server and machine certificates verify against the remaining root alone, as
 // they must after the rotation. It also checks that the retired root is no longer trusted.
-func (t *Trust) Prove(_ context.Context, retired int64) error {
+func (t *Trust) VerifyRefused(_ context.Context, retired int64) error {
 	a := t.Authority.Current()
-	target := t.digest(t.now.Load().Version)
+	target := t.digestOfVersion(t.target.Load().Version)
 	if target == systemRoots {
 		return nil // only a machine can tell what its system trusts, and each has tested that
 	}
 
-	kept := t.find(target)
+	kept := t.findRoot(target)
 	if kept == nil {
 		return errors.New("the new root is missing")
 	}
 
-	if err := a.Try(t.Time(), kept); err != nil {
+	if err := a.SelfTest(t.Clock(), kept); err != nil {
 		return fmt.Errorf("cannot verify certificates against the new root alone: %w", err)
 	}
-	if old := t.find(t.digest(retired)); old != nil && slices.ContainsFunc(a.Trusted(), old.Equal) {
+	if old := t.findRoot(t.digestOfVersion(retired)); old != nil && slices.ContainsFunc(a.TrustedRoots(), old.Equal) {
 		return fmt.Errorf("%s is still trusted", ca.Pin(old))
 	}
 
 	return nil
 }
 
-// Erase makes the root of the given version the only root of the plane.
-func (t *Trust) Erase(keep int64) error {
+// EraseAllExcept makes the root of the given version the only root of the plane.
+func (t *Trust) EraseAllExcept(keep int64) error {
 	next, err := datadir.NextRoot(t.Dir)
 	switch {
 	case err != nil || next == nil:
-	case rootDigest(next) == t.digest(keep):
+	case rootDigest(next) == t.digestOfVersion(keep):
 		err = datadir.UseNextRoot(t.Dir)
 	default:
 		err = datadir.DropNextRoot(t.Dir)
@@ -211,31 +211,31 @@ func (t *Trust) Erase(keep int64) error {
 		return fmt.Errorf("cannot install the root: %w", err)
 	}
 
-	return t.Authority.Retire(t.retired)
+	return t.Authority.Retire(t.retiredRoots)
 }
 
-// Only reports whether the CA's only root is the one with the given version.
-func (t *Trust) Only(version int64) bool {
+// HoldsOnly reports whether the CA's only root is the one with the given version.
+func (t *Trust) HoldsOnly(version int64) bool {
 	next, err := datadir.NextRoot(t.Dir)
-	value := t.digest(version)
+	value := t.digestOfVersion(version)
 	return err == nil && next == nil && (value == systemRoots || value == rootDigest(t.Authority.Current().Root))
 }
 
-// InUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
-func (t *Trust) InUse(s rotation.State) string {
+// RootInUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
+func (t *Trust) RootInUse(s rotation.State) string {
 	if usesSystemRoots(s) {
 		return wire.SystemRoots
 	}
 	return string(ca.EncodeCert(t.Authority.Current().Root))
 }
 
-// Check returns an error if a rotation from the state s to the roots in the statement could not succeed.
-func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
+// CheckRotation returns an error if a rotation from the state s to the roots in the statement could not succeed.
+func (t *Trust) CheckRotation(s rotation.State, st *wire.Statement) error {
 	if st.RootsPEM == wire.SystemRoots {
 		if usesSystemRoots(s) {
 			return errors.New("the machines already trust the system's roots")
 		}
-		return t.Planes(st)
+		return t.CheckURLs(st)
 	}
 
 	root, err := rootOf(st)
@@ -245,7 +245,7 @@ func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
 
 	a := t.Authority.Current()
 	if root.Equal(a.Root) && usesSystemRoots(s) {
-		return t.Planes(st)
+		return t.CheckURLs(st)
 	}
 	if root.Equal(a.Root) {
 		return errors.New("the plane already uses this root")
@@ -255,9 +255,9 @@ func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
 	if err != nil {
 		return err
 	}
-	if next == nil || !next.Equal(root) || !slices.ContainsFunc(a.Roots, root.Equal) {
+	if next == nil || !next.Equal(root) || !slices.ContainsFunc(a.ExtraRoots, root.Equal) {
 		return fmt.Errorf("the plane does not present a certificate issued by the root %s; run planed ca new-root on the plane's host, then send SIGHUP to the plane", ca.Pin(root))
 	}
 
-	return t.Planes(st)
+	return t.CheckURLs(st)
 }

@@ -12,12 +12,12 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-type fakeAuthority struct{ server ca.Server }
+type fakeAuthority struct{ server ca.Authority }
 
-func (a *fakeAuthority) Current() *ca.Server { return &a.server }
+func (a *fakeAuthority) Current() *ca.Authority { return &a.server }
 
 func (a *fakeAuthority) Retire(roots []*x509.Certificate) error {
-	a.server.Retired = roots
+	a.server.RetiredRoots = roots
 	return nil
 }
 
@@ -46,8 +46,8 @@ func TestMachinesMoveOnlyToRootOfThisPlane(t *testing.T) { // R26
 		"second root":  {own + string(ca.EncodeCert(newRoot(t))), nil},
 		"no root":      {"", nil},
 	} {
-		trust := Trust{Dir: t.TempDir(), Authority: &fakeAuthority{ca.Server{Root: root}}, Planes: func(*wire.Statement) error { return c.planes }}
-		if err := trust.Check(rotation.State{Digest: systemRoots}, &wire.Statement{RootsPEM: c.roots}); (err == nil) != (name == "valid") {
+		trust := Trust{Dir: t.TempDir(), Authority: &fakeAuthority{ca.Authority{Root: root}}, CheckURLs: func(*wire.Statement) error { return c.planes }}
+		if err := trust.CheckRotation(rotation.State{Digest: systemRoots}, &wire.Statement{RootsPEM: c.roots}); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -56,10 +56,10 @@ func TestMachinesMoveOnlyToRootOfThisPlane(t *testing.T) { // R26
 func TestOldRootIsTrustedUntilRotationNarrows(t *testing.T) { // R26, R27
 	old, next := newRoot(t), newRoot(t)
 	for step, want := range map[string]bool{wire.StepWiden: true, wire.StepRoll: true, wire.StepNarrow: false} {
-		trust := Trust{Authority: &fakeAuthority{ca.Server{Root: old, Roots: []*x509.Certificate{next}}}}
+		trust := Trust{Authority: &fakeAuthority{ca.Authority{Root: old, ExtraRoots: []*x509.Certificate{next}}}}
 		run := &rotation.Run{Step: step, From: 1, FromDigest: rootDigest(old), To: 2, ToDigest: rootDigest(next)}
 		trust.Apply(rotation.State{Version: 1, Digest: run.FromDigest, Run: run})
-		if got := slices.Contains(trust.Authority.Current().Trusted(), old); got != want {
+		if got := slices.Contains(trust.Authority.Current().TrustedRoots(), old); got != want {
 			t.Errorf("%s: got trusted %t", step, got)
 		}
 	}

@@ -16,67 +16,67 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// maxFormer is how many former URLs a plane remembers. A signed statement must list them all and is limited in
+// maxFormerURLs is how many former URLs a plane remembers. A signed statement must list them all and is limited in
 // size, so the oldest URLs are dropped.
-const maxFormer = 60
+const maxFormerURLs = 60
 
 // URL is the URL of the plane. It implements rotation.SharedSetting.
 type URL struct {
 	Dir   string
-	Store States
-	// Present sends a test request to the plane using the given host name, and reports whether the plane
+	Store StateReader
+	// ProbeHost sends a test request to the plane using the given host name, and reports whether the plane
 	// refused it because of that name.
-	Present func(ctx context.Context, host string) (refused bool, err error)
-	// Changed is called with all URLs that the certificate of the plane must cover.
-	Changed func(urls []string)
-	// Reports returns each replica's rotation status. It is nil on a plane without replicas.
-	Reports func(ctx context.Context, kind string, since time.Time) ([]rotation.Replica, error)
+	ProbeHost func(ctx context.Context, host string) (refused bool, err error)
+	// OnChange is called with all URLs that the certificate of the plane must cover.
+	OnChange func(urls []string)
+	// ReplicaReports returns each replica's rotation status. It is nil on a plane without replicas.
+	ReplicaReports func(ctx context.Context, kind string, since time.Time) ([]rotation.ReplicaReport, error)
 
 	mu          sync.Mutex
 	plane       datadir.Plane
 	reachedHost string // host of the new URL, once an owner has reached the plane there
-	now         atomic.Pointer[addresses]
+	current     atomic.Pointer[urlSet]
 }
 
-// addresses holds the URLs of the plane and which of them are accepted. It is immutable; an update
+// urlSet holds the URLs of the plane and which of them are accepted. It is immutable; an update
 // replaces the whole value.
-type addresses struct {
-	Now
-	url      string           // the URL that the plane gives to people and new machines
-	own      []string         // all URLs, the one in plane.json first
-	byNumber map[int64]string // URL of each version in use
-	refused  []string         // check-ins that are sent to these hosts are refused
-	retiring string           // host of the retiring URL
-	coming   string           // host of the new URL, which an owner must test before machines are sent there
-	// abandoned is the target URL of an aborted rotation. Some machines may still use it, so later statements
+type urlSet struct {
+	Target
+	url          string           // the URL that the plane gives to people and new machines
+	all          []string         // all URLs, the one in plane.json first
+	byVersion    map[int64]string // URL of each version in use
+	refusedHosts []string         // check-ins that are sent to these hosts are refused
+	retiringHost string           // host of the retiring URL
+	upcomingHost string           // host of the new URL, which an owner must test before machines are sent there
+	// abandonedURL is the target URL of an aborted rotation. Some machines may still use it, so later statements
 	// and the plane's certificate must include it.
-	abandoned string
+	abandonedURL string
 }
 
 var _ rotation.SharedSetting = (*URL)(nil)
 
 // NewURL returns a URL that manages the address of the plane whose data directory is dir.
-func NewURL(dir string, p datadir.Plane, store States) *URL {
+func NewURL(dir string, p datadir.Plane, store StateReader) *URL {
 	u := &URL{Dir: dir, Store: store, plane: p}
-	u.now.Store(&addresses{url: p.URL, own: append([]string{p.URL}, p.Former...)})
+	u.current.Store(&urlSet{url: p.URL, all: append([]string{p.URL}, p.Former...)})
 	return u
 }
 
-// Now is the version of the URL that machines should hold.
-func (u *URL) Now() *Now { return &u.now.Load().Now }
+// Target is the version of the URL that machines should hold.
+func (u *URL) Target() *Target { return &u.current.Load().Target }
 
 // Current is the URL that the plane gives to people and new machines.
-func (u *URL) Current() string { return u.now.Load().url }
+func (u *URL) Current() string { return u.current.Load().url }
 
-// InUse returns the URL in plane.json. Unlike Own, it changes with Erase, and therefore before a rotation is done.
+// InUse returns the URL in plane.json. Unlike All, it changes with EraseAllExcept, and therefore before a rotation is done.
 func (u *URL) InUse() string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.plane.URL
 }
 
-// Own returns all URLs of the plane: current, former and upcoming ones.
-func (u *URL) Own() []string { return u.now.Load().own }
+// All returns all URLs of the plane: current, former and upcoming ones.
+func (u *URL) All() []string { return u.current.Load().all }
 
 // hostOf returns the host of a URL, as it appears in the Host header.
 func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
@@ -87,45 +87,45 @@ func sameHost(a, b string) bool {
 	return b != "" && (same || addsDefaultPort)
 }
 
-// Judge reports whether the host name in a machine's request belongs to a URL that is retiring, or to
+// HostStatus reports whether the host name in a machine's request belongs to a URL that is retiring, or to
 // one that is already retired and must be refused.
-func (u *URL) Judge(host string) (retiring, refused bool) {
-	p := u.now.Load()
-	if p.retiring == "" && len(p.refused) == 0 {
+func (u *URL) HostStatus(host string) (retiring, refused bool) {
+	p := u.current.Load()
+	if p.retiringHost == "" && len(p.refusedHosts) == 0 {
 		return false, false
 	}
-	return sameHost(host, p.retiring), slices.ContainsFunc(p.refused, func(h string) bool { return sameHost(host, h) })
+	return sameHost(host, p.retiringHost), slices.ContainsFunc(p.refusedHosts, func(h string) bool { return sameHost(host, h) })
 }
 
 // RecordOwnerRequest records that an owner's request arrived through the given host name. It reports whether a URL rotation
 // was waiting for this proof that the new URL works.
 func (u *URL) RecordOwnerRequest(host string) bool {
-	p := u.now.Load()
-	if !sameHost(host, p.coming) {
+	p := u.current.Load()
+	if !sameHost(host, p.upcomingHost) {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	first := u.reachedHost != p.coming
-	u.reachedHost = p.coming
+	first := u.reachedHost != p.upcomingHost
+	u.reachedHost = p.upcomingHost
 	return first
 }
 
 // Follow implements rotation.Follower. An owner's request to the new URL reaches only one replica. The other
 // replicas learn from that replica's report that the URL works.
 func (u *URL) Follow(ctx context.Context, s rotation.State) error {
-	if u.Reports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
+	if u.ReplicaReports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
 		return nil
 	}
-	reports, err := u.Reports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaTTL))
-	if slices.ContainsFunc(reports, func(r rotation.Replica) bool { return slices.Contains(r.Versions, s.Run.To) }) {
-		u.RecordOwnerRequest(u.now.Load().coming)
+	reports, err := u.ReplicaReports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaTTL))
+	if slices.ContainsFunc(reports, func(r rotation.ReplicaReport) bool { return slices.Contains(r.Versions, s.Run.To) }) {
+		u.RecordOwnerRequest(u.current.Load().upcomingHost)
 	}
 	return err
 }
 
-// Hold stores the content of plane.json for the next Apply.
-func (u *URL) Hold(p datadir.Plane) {
+// StagePlane stores the content of plane.json for the next Apply.
+func (u *URL) StagePlane(p datadir.Plane) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.plane = p
@@ -133,7 +133,7 @@ func (u *URL) Hold(p datadir.Plane) {
 
 // Load implements rotation.SharedSetting. It reads the URL in use from plane.json, and the other URL of
 // a running rotation from the store.
-func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+func (u *URL) Load() (primary rotation.VersionDigest, secondary *rotation.VersionDigest, hold func(), err error) {
 	p, err := datadir.Load(u.Dir)
 	if err != nil {
 		return primary, nil, nil, err
@@ -142,33 +142,33 @@ func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hol
 	if err != nil {
 		return primary, nil, nil, err
 	}
-	primary, secondary = loaded(s, digest(p.URL), func(secret.Digest) bool { return true })
-	return primary, secondary, func() { u.Hold(p) }, nil
+	primary, secondary = localVersions(s, digest(p.URL), func(secret.Digest) bool { return true })
+	return primary, secondary, func() { u.StagePlane(p) }, nil
 }
 
-// Make implements rotation.SharedSetting. There is nothing to create for a URL, so Make just returns the version and
+// PrepareVersion implements rotation.SharedSetting. There is nothing to create for a URL, so PrepareVersion just returns the version and
 // digest from the rotation's signed statement.
-func (u *URL) Make(version int64) (rotation.Holding, error) {
-	return made(u.Store, wire.MaterialURL, version)
+func (u *URL) PrepareVersion(version int64) (rotation.VersionDigest, error) {
+	return signedNewValue(u.Store, wire.MaterialURL, version)
 }
 
-// made returns the version and the digest of the new value in the running rotation. It reads them
+// signedNewValue returns the version and the digest of the new value in the running rotation. It reads them
 // from the statement that the person signed.
-func made(store States, kind string, version int64) (rotation.Holding, error) {
+func signedNewValue(store StateReader, kind string, version int64) (rotation.VersionDigest, error) {
 	s, err := store.RotationState(context.Background(), kind)
 	if err != nil {
-		return rotation.Holding{}, err
+		return rotation.VersionDigest{}, err
 	}
 	if !s.Running() || s.Run.To != version {
-		return rotation.Holding{}, fmt.Errorf("no rotation to version %d of the %s setting is running", version, kind)
+		return rotation.VersionDigest{}, fmt.Errorf("no rotation to version %d of the %s setting is running", version, kind)
 	}
 
-	_, signing, err := Read(kind, s.Run.ToSigned)
+	_, signing, err := ParseStatement(kind, s.Run.ToSigned)
 	if err == nil && signing.Version != version {
 		err = fmt.Errorf("the statement has version %d, not %d", signing.Version, version)
 	}
 
-	return signing.Holding, err
+	return signing.VersionDigest, err
 }
 
 // Apply implements rotation.SharedSetting. It makes the plane reject check-ins sent to URLs that have been retired in
@@ -177,19 +177,19 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	p := &addresses{Now: *nowOf(s), url: u.plane.URL, byNumber: map[int64]string{}}
+	p := &urlSet{Target: *targetOf(s), url: u.plane.URL, byVersion: map[int64]string{}}
 	own := append([]string{u.plane.URL}, u.plane.Former...)
-	living := []rotation.Holding{{Version: s.Version, Digest: s.Digest}}
+	living := []rotation.VersionDigest{{Version: s.Version, Digest: s.Digest}}
 	if s.Running() {
-		for _, g := range []rotation.Signed{s.Run.ToSigned, s.Run.FromSigned} {
-			if st, _, err := Read(wire.MaterialURL, g); err == nil && !slices.Contains(own, st.URL) {
+		for _, g := range []rotation.SignedStatement{s.Run.ToSigned, s.Run.FromSigned} {
+			if st, _, err := ParseStatement(wire.MaterialURL, g); err == nil && !slices.Contains(own, st.URL) {
 				own = append(own, st.URL)
 			}
 		}
-		living = []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
+		living = []rotation.VersionDigest{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
 	}
 
-	p.own = own
+	p.all = own
 	var accepted []string
 	for _, h := range living {
 		i := slices.IndexFunc(own, func(url string) bool { return digest(url) == h.Digest })
@@ -197,7 +197,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 			continue
 		}
 
-		p.byNumber[h.Version] = own[i]
+		p.byVersion[h.Version] = own[i]
 		if !s.Accepts(h.Version, h.Digest) {
 			continue
 		}
@@ -205,48 +205,48 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		accepted = append(accepted, own[i])
 		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.To {
 			// Send machines to the new URL only after an owner has successfully connected to it.
-			if p.coming = hostOf(own[i]); u.reachedHost != p.coming {
+			if p.upcomingHost = hostOf(own[i]); u.reachedHost != p.upcomingHost {
 				continue
 			}
 		}
 		versions = append(versions, h.Version)
 	}
 
-	if target := p.byNumber[s.Target()]; target != "" {
+	if target := p.byVersion[s.TargetVersion()]; target != "" {
 		p.url = target
 	}
 	if s.Running() && s.Run.From > s.Run.To { // the rotation was aborted, and the old URL was signed with a higher version
-		p.abandoned = p.byNumber[s.Run.To]
+		p.abandonedURL = p.byVersion[s.Run.To]
 	}
-	if old := p.byNumber[s.Retiring()]; slices.Contains(accepted, old) {
-		p.retiring = hostOf(old)
+	if old := p.byVersion[s.RetiringVersion()]; slices.Contains(accepted, old) {
+		p.retiringHost = hostOf(old)
 	}
 
 	if !p.Signed.IsZero() {
 		for _, url := range own {
 			if !slices.Contains(accepted, url) {
-				p.refused = append(p.refused, hostOf(url))
+				p.refusedHosts = append(p.refusedHosts, hostOf(url))
 			}
 		}
 	}
 
-	before := u.now.Swap(p)
-	if u.Changed != nil && !slices.Equal(before.own, own) {
-		u.Changed(own)
+	before := u.current.Swap(p)
+	if u.OnChange != nil && !slices.Equal(before.all, own) {
+		u.OnChange(own)
 	}
 
 	return versions
 }
 
-// Prove verifies that the retired URL is refused and the new one is not.
-func (u *URL) Prove(ctx context.Context, retired int64) error {
-	p := u.now.Load()
-	old, target := p.byNumber[retired], p.byNumber[p.Version]
+// VerifyRefused verifies that the retired URL is refused and the new one is not.
+func (u *URL) VerifyRefused(ctx context.Context, retired int64) error {
+	p := u.current.Load()
+	old, target := p.byVersion[retired], p.byVersion[p.Version]
 	if old == "" || target == "" {
 		return nil // nothing can be tested, because one of the URLs is unknown
 	}
 
-	if refused, err := u.Present(ctx, hostOf(target)); err != nil {
+	if refused, err := u.ProbeHost(ctx, hostOf(target)); err != nil {
 		return err
 	} else if refused {
 		return fmt.Errorf("URL %s was unexpectedly rejected", target)
@@ -256,7 +256,7 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 		return nil // the rotation was aborted before any machine was told the new URL
 	}
 
-	if refused, err := u.Present(ctx, hostOf(old)); err != nil {
+	if refused, err := u.ProbeHost(ctx, hostOf(old)); err != nil {
 		return err
 	} else if !refused {
 		return fmt.Errorf("%s is still accepted", old)
@@ -265,53 +265,53 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 	return nil
 }
 
-// Erase implements rotation.SharedSetting. For a URL, it deletes nothing: it writes the URL of the given
+// EraseAllExcept implements rotation.SharedSetting. For a URL, it deletes nothing: it writes the URL of the given
 // version to plane.json as the current one, and adds the retired one to the list of former URLs.
-func (u *URL) Erase(keep int64) error {
-	now := u.now.Load()
-	url := now.byNumber[keep]
+func (u *URL) EraseAllExcept(keep int64) error {
+	now := u.current.Load()
+	url := now.byVersion[keep]
 	if url == "" {
 		return fmt.Errorf("version %d of the URL is unknown", keep)
 	}
 
 	p, err := datadir.Update(u.Dir, func(p *datadir.Plane) {
-		retired := cmp.Or(now.abandoned, p.URL)
+		retired := cmp.Or(now.abandonedURL, p.URL)
 		if retired == url {
 			return
 		}
 		p.Former = append([]string{retired}, slices.DeleteFunc(p.Former, func(f string) bool { return f == url || f == retired })...)
-		p.Former = p.Former[:min(len(p.Former), maxFormer)]
+		p.Former = p.Former[:min(len(p.Former), maxFormerURLs)]
 		p.URL = url
 	})
 	if err != nil {
 		return err
 	}
 
-	u.Hold(p)
+	u.StagePlane(p)
 	return nil
 }
 
-// Only reports whether the URL with this version is the current URL in plane.json. After an aborted rotation, it also
+// HoldsOnly reports whether the URL with this version is the current URL in plane.json. After an aborted rotation, it also
 // requires the abandoned URL to be in the list of former URLs.
-func (u *URL) Only(version int64) bool {
+func (u *URL) HoldsOnly(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	now := u.now.Load()
-	return now.byNumber[version] == u.plane.URL && (now.abandoned == "" || slices.Contains(u.plane.Former, now.abandoned))
+	now := u.current.Load()
+	return now.byVersion[version] == u.plane.URL && (now.abandonedURL == "" || slices.Contains(u.plane.Former, now.abandonedURL))
 }
 
-// Check returns an error if a rotation to the URL in the statement could not succeed.
-func (u *URL) Check(st *wire.Statement) error {
+// CheckRotation returns an error if a rotation to the URL in the statement could not succeed.
+func (u *URL) CheckRotation(st *wire.Statement) error {
 	if st.URL == u.Current() {
 		return fmt.Errorf("the URL of the plane is already %s", st.URL)
 	}
-	return u.Names(st)
+	return u.CheckListsAllURLs(st)
 }
 
-// Names returns an error if the statement does not name every URL of the plane. Machines that
+// CheckListsAllURLs returns an error if the statement does not name every URL of the plane. Machines that
 // use a missing URL would not accept the statement.
-func (u *URL) Names(st *wire.Statement) error {
-	for _, url := range u.Own() {
+func (u *URL) CheckListsAllURLs(st *wire.Statement) error {
+	for _, url := range u.All() {
 		if !slices.Contains(st.Planes, url) && url != st.URL {
 			return fmt.Errorf("the statement does not list URL %s, which some machines may still use", url)
 		}

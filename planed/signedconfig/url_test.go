@@ -28,14 +28,14 @@ const (
 	urlB = "https://b.example:8443"
 )
 
-func statement(t *testing.T, version int64, url string) *rotation.Signing {
+func statement(t *testing.T, version int64, url string) *rotation.SignedValue {
 	t.Helper()
 	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{urlA, urlB}, URL: url,
 		SignedAt: wire.HashedTime{Time: t0}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, s, err := Read(wire.MaterialURL, rotation.Signed{Statement: string(b), Signature: "x"})
+	_, s, err := ParseStatement(wire.MaterialURL, rotation.SignedStatement{Statement: string(b), Signature: "x"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func statement(t *testing.T, version int64, url string) *rotation.Signing {
 func initDir(t *testing.T) (string, datadir.Plane) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "plane")
-	made, err := datadir.Init(t.Context(), datadir.Options{Dir: dir, URL: urlA, Owner: "dana", Now: time.Now()})
+	made, err := datadir.Init(t.Context(), datadir.InitOptions{Dir: dir, URL: urlA, Owner: "dana", Now: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 
 		judge := func(host string, retiring, refused bool) {
 			t.Helper()
-			if a, b := u.Judge(host); a != retiring || b != refused {
+			if a, b := u.HostStatus(host); a != retiring || b != refused {
 				t.Errorf("at %s in step %s: retiring %t, refused %t", host, st.s.Run.Step, a, b)
 			}
 		}
@@ -92,13 +92,13 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatalf("Apply: got %v, want [1]", v)
 		}
-		if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, urlB)}, t0); err != nil {
+		if _, err := st.s.Start(rotation.StartRequest{Signing: statement(t, 2, urlB)}, t0); err != nil {
 			t.Fatal(err)
 		}
 
 		u = start(t, dir, st)
-		h, err := u.Make(2)
-		if err != nil || st.s.Made(h) != nil {
+		h, err := u.PrepareVersion(2)
+		if err != nil || st.s.RecordNewValue(h) != nil {
 			t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 		}
 
@@ -119,7 +119,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge("a.example", true, false)
 		judge("a.example:443", true, false)
 		judge("b.example:8443", false, false)
-		if v, ok := u.Now().Want(0); !ok || v != 2 || u.Current() != urlB {
+		if v, ok := u.Target().VersionToFetch(0); !ok || v != 2 || u.Current() != urlB {
 			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Current())
 		}
 
@@ -137,17 +137,20 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		u = start(t, dir, st)
 		judge(from, false, true)
 		judge(to, false, false)
-		u.Present = func(_ context.Context, host string) (bool, error) { _, refused := u.Judge(host); return refused, nil }
-		if err := u.Prove(t.Context(), st.s.Retiring()); err != nil {
+		u.ProbeHost = func(_ context.Context, host string) (bool, error) {
+			_, refused := u.HostStatus(host)
+			return refused, nil
+		}
+		if err := u.VerifyRefused(t.Context(), st.s.RetiringVersion()); err != nil {
 			t.Fatal(err)
 		}
 
 		st.s.Run.ProvedAt = t0
-		if u.Only(version) {
+		if u.HoldsOnly(version) {
 			t.Fatal("the engine would end the rotation without writing plane.json")
 		}
 
-		if err := u.Erase(version); err != nil {
+		if err := u.EraseAllExcept(version); err != nil {
 			t.Fatal(err)
 		}
 		if got := u.InUse(); got != "https://"+to {
@@ -157,7 +160,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		// The plane is killed after it wrote plane.json, but before the store recorded the end of
 		// the rotation.
 		u = start(t, dir, st)
-		if !u.Only(version) {
+		if !u.HoldsOnly(version) {
 			t.Fatal("the wrong URL is in plane.json")
 		}
 
@@ -176,7 +179,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			t.Fatalf("Load: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
 		}
 
-		if v, ok := u.Now().Want(1); !ok || v != version {
+		if v, ok := u.Target().VersionToFetch(1); !ok || v != version {
 			t.Fatal("a machine that slept is not told to move", v)
 		}
 	}
@@ -188,12 +191,12 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}
 	u := start(t, dir, st)
-	if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, urlB)}, t0); err != nil {
+	if _, err := st.s.Start(rotation.StartRequest{Signing: statement(t, 2, urlB)}, t0); err != nil {
 		t.Fatal(err)
 	}
 
-	h, err := u.Make(2)
-	if err != nil || st.s.Made(h) != nil {
+	h, err := u.PrepareVersion(2)
+	if err != nil || st.s.RecordNewValue(h) != nil {
 		t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 	}
 
@@ -204,8 +207,8 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 		"none refused": func(context.Context, string) (bool, error) { return false, nil },
 		"no answer":    func(context.Context, string) (bool, error) { return false, errors.New("no answer") },
 	} {
-		u.Present = present
-		if err := u.Prove(t.Context(), 1); err == nil {
+		u.ProbeHost = present
+		if err := u.VerifyRefused(t.Context(), 1); err == nil {
 			t.Errorf("%s: proved", name)
 		}
 	}
@@ -226,10 +229,10 @@ func TestManuallyChangedURLIsUsed(t *testing.T) { // R26
 	}
 
 	// Without a statement, no machine is refused or told to move.
-	if _, refused := u.Judge("a.example"); refused {
+	if _, refused := u.HostStatus("a.example"); refused {
 		t.Error("a URL is refused")
 	}
-	if _, ok := u.Now().Want(0); ok {
+	if _, ok := u.Target().VersionToFetch(0); ok {
 		t.Error("machines are told to move")
 	}
 }

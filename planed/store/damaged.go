@@ -13,6 +13,6 @@ type Salvageable struct {
 	// FirstEntry and LastEntry are the first and last sequence numbers of the newest intact part of the audit
 	// log. Both are 0 if no entry is readable.
 	FirstEntry, LastEntry uint64
-	// LostEnd is true if the log may have had entries after LastEntry.
-	LostEnd bool
+	// MayBeTruncated is true if the log may have had entries after LastEntry.
+	MayBeTruncated bool
 }

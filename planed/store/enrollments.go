@@ -12,33 +12,33 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// ErrFull means that the table of approval requests is full and none can be evicted. A request is protected from
+// ErrEnrollmentsFull means that the table of approval requests is full and none can be evicted. A request is protected from
 // eviction once a person has viewed it.
-var ErrFull = errors.New("too many machines are waiting for approval")
+var ErrEnrollmentsFull = errors.New("too many machines are waiting for approval")
 
 // ErrNoCode is the answer to any code that matches no waiting machine. The answer does not say whether the code
 // is unknown, expired, refused or used.
 var ErrNoCode = errors.New("no machine with this code is waiting for approval")
 
-// BlockedError is the error for a person who entered too many wrong codes. For a while, every code that this
+// TooManyGuessesError is the error for a person who entered too many wrong codes. For a while, every code that this
 // person enters gets this error, even a correct one.
-type BlockedError struct{ Wait time.Duration }
+type TooManyGuessesError struct{ Wait time.Duration }
 
-func (e *BlockedError) Error() string {
+func (e *TooManyGuessesError) Error() string {
 	return fmt.Sprintf("too many wrong codes; try again in %s", e.Wait.Round(time.Second))
 }
 
-// LivingError means that an installation cannot be approved again, because it is already admitted and has used
+// AlreadyAdmittedError means that an installation cannot be approved again, because it is already admitted and has used
 // its credential successfully (R23).
-type LivingError struct{ Machine string }
+type AlreadyAdmittedError struct{ Machine string }
 
-func (e *LivingError) Error() string {
+func (e *AlreadyAdmittedError) Error() string {
 	return "this installation is already admitted as " + e.Machine + ", and its credential works"
 }
 
 // Decision is what a person decided about a waiting machine.
 type Decision struct {
-	By           machine.By
+	By           machine.Requester
 	At           time.Time
 	Code         secret.Digest
 	Approve      bool // false denies the request
@@ -47,42 +47,42 @@ type Decision struct {
 	SealedSigner []byte // opaque to the plane; the machine gets it with the approval
 }
 
-// Decided is the outcome of a Decision. Admitted is zero after a denial.
-type Decided struct {
-	Admitted
+// DecisionResult is the outcome of a Decision. AdmitResult is zero after a denial.
+type DecisionResult struct {
+	AdmitResult
 	Request enroll.Request
 }
 
-// Polled is the answer to a waiting machine's poll. It is zero until a person decides.
-type Polled struct {
-	Machine      string // empty until a person decides
-	Generation   int64
-	Name         string
-	Owner        string
-	SealedSigner []byte
-	Taken        bool // only from AdmittedAs: the installation has a machine, whose credential is another one
+// PollResult is the answer to a waiting machine's poll. It is zero until a person decides.
+type PollResult struct {
+	Machine            string // empty until a person decides
+	Generation         int64
+	Name               string
+	Owner              string
+	SealedSigner       []byte
+	HasOtherCredential bool // only from AdmittedAs: the installation has a machine, whose credential is another one
 }
 
 // Enrollments is the part of a store that handles machines waiting for approval.
 type Enrollments interface {
-	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrFull.
+	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrEnrollmentsFull.
 	// The request replaces any pending one from the same installation, and can evict others if the table is full
 	// (see enroll.Table). Enroll does not wait for a disk write, because its callers are unauthenticated.
 	Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error
-	// Look finds a waiting machine by the code that a person entered. If the code matches no machine, the
+	// LookUpCode finds a waiting machine by the code that a person entered. If the code matches no machine, the
 	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a
-	// *BlockedError, and the code is not looked up.
-	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
+	// *TooManyGuessesError, and the code is not looked up.
+	LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error)
 	// Decide approves or denies a waiting machine. It returns the same errors as
-	// Look, and *LivingError.
-	Decide(ctx context.Context, d Decision) (Decided, error)
+	// LookUpCode, and *AlreadyAdmittedError.
+	Decide(ctx context.Context, d Decision) (DecisionResult, error)
 	// Poll returns the decision to the holder of the poll secret. An approval is returned only once. If the
 	// request was denied, has expired or is unknown, the error is ErrNotFound.
-	Poll(ctx context.Context, poll secret.Digest, now time.Time) (Polled, error)
+	Poll(ctx context.Context, poll secret.Digest, now time.Time) (PollResult, error)
 	// ImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
 	ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
 	// Readmissions returns the Readmission of each request that has one and has not expired.
 	Readmissions(ctx context.Context, now time.Time) ([]wire.Readmission, error)
 	// AdmittedAs returns the machine that a person has admitted with this installation and credential, if any.
-	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (Polled, error)
+	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (PollResult, error)
 }

@@ -17,6 +17,6 @@ type Events interface {
 	// OpenAbsences returns the start of each recorded absence that has not ended, by machine ID.
 	OpenAbsences(ctx context.Context) (map[string]time.Time, error)
 	// RecordPresence and RecordStart apply the methods of history.Log with these names, in one transaction.
-	RecordPresence(ctx context.Context, seen []history.Presence) error
+	RecordPresence(ctx context.Context, seen []history.PresenceObservation) error
 	RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error
 }

@@ -19,9 +19,9 @@ var ErrTooManyImages = fmt.Errorf("too many disk images (limit %d per user)", Ma
 // JoinTokens is the part of a store that handles join tokens. Machines.Admit stores the token of an admission.
 type JoinTokens interface {
 	// AddImageToken returns ErrExists if the digest is in use, or ErrTooManyImages.
-	AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.By, now time.Time) error
-	// EndImageToken returns ErrNotFound for an unknown token. It needs the token's maker, or a person who manages all machines.
-	EndImageToken(ctx context.Context, d secret.Digest, by machine.By, now time.Time) error
+	AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.Requester, now time.Time) error
+	// RevokeImageToken returns ErrNotFound for an unknown token. It needs the token's maker, or a person who manages all machines.
+	RevokeImageToken(ctx context.Context, d secret.Digest, by machine.Requester, now time.Time) error
 	// JoinToken returns the ID of the machine whose admission has the token, or "" for the token of an image. The error is
 	// ErrNotFound if the token is unknown or has ended. JoinToken only reads, because anybody can present a token.
 	JoinToken(ctx context.Context, d secret.Digest, now time.Time) (machine string, err error)

@@ -48,27 +48,27 @@ type Selection struct {
 	Now    time.Time
 }
 
-// Selects reports whether a row matches the selection. It is the reference implementation: an index must give
+// Matches reports whether a row matches the selection. It is the reference implementation: an index must give
 // the same result.
-func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
-	presence, _ := s.Policy.For(r.Reported.Interval).Presence(r.LastCheckIn, s.Now, e)
-	return r.Deleted == nil && allows(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
+func (s *Selection) Matches(r *machine.Row, e machine.Epoch) bool {
+	presence, _ := s.Policy.WithOwnInterval(r.Reported.Interval).Presence(r.LastCheckIn, s.Now, e)
+	return r.Deleted == nil && matchesFilter(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
 		(strings.HasPrefix(r.Name, s.Prefix) || strings.HasPrefix(r.ID, s.Prefix)) &&
-		allows(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && allows(s.AgentVersion, r.Reported.Version) &&
+		matchesFilter(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && matchesFilter(s.AgentVersion, r.Reported.Version) &&
 		(s.Blocker == "" || slices.Contains(r.BlockerCodes(), s.Blocker)) &&
-		s.SelectsState(r.Traits().State(presence))
+		s.MatchesState(r.Traits().State(presence))
 }
 
-// SelectsState is like Selects, but checks only the conditions on the machine's state.
-func (s *Selection) SelectsState(st machine.State) bool {
-	if !machine.ShowsBlocker(s.Blocker, st.Presence) {
+// MatchesState is like Matches, but checks only the conditions on the machine's state.
+func (s *Selection) MatchesState(st machine.State) bool {
+	if !machine.BlockerApplies(s.Blocker, st.Presence) {
 		return false
 	}
-	return allows(s.Presence, st.Presence) && allows(s.Lifecycle, st.Lifecycle) && allows(s.Readiness, st.Readiness) &&
+	return matchesFilter(s.Presence, st.Presence) && matchesFilter(s.Lifecycle, st.Lifecycle) && matchesFilter(s.Readiness, st.Readiness) &&
 		(s.Accepting == nil || *s.Accepting == st.Accepting) && (!s.CloneSuspected || st.CloneSuspected)
 }
 
-func allows(want, have string) bool { return want == "" || want == have }
+func matchesFilter(want, have string) bool { return want == "" || want == have }
 
 // MaxGroups limits the length of MachineStats.Groups and of MachineStats.Blockers.
 const MaxGroups = 1000
@@ -78,16 +78,16 @@ type MachineStats struct {
 	Counts
 	// Blockers maps each blocker code, including warnings, to the number of machines that report it.
 	Blockers map[string]int
-	// Groups has the counts for each value of the label passed to Lists.MachineStats. Rest counts the machines that are in
+	// Groups has the counts for each value of the label passed to Lists.MachineStats. Ungrouped counts the machines that are in
 	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
-	Groups map[string]*Counts
-	Rest   Counts
+	Groups    map[string]*Counts
+	Ungrouped Counts
 }
 
 // AddBlocker counts n machines with this presence under one of their machine.Row.BlockerCodes.
 func (c *MachineStats) AddBlocker(code, presence string, n int) {
 	fits := len(c.Blockers) < MaxGroups || c.Blockers[code] > 0
-	if fits && code != machine.TermSessions && machine.ShowsBlocker(code, presence) {
+	if fits && code != machine.SessionsIndexCode && machine.BlockerApplies(code, presence) {
 		c.Blockers[code] += n
 	}
 }

@@ -21,14 +21,14 @@ var (
 // LogUpload is a machine's answer to a request for its log.
 type LogUpload struct {
 	MachineRequest
-	Request time.Time // when the log was requested; identifies the request
+	RequestedAt time.Time // when the log was requested; identifies the request
 	// Content decodes the upload. It is called at most once, and only if the credential is accepted and the
 	// plane is still waiting for this log.
 	Content func() (packed []byte, truncated bool, err error)
 }
 
-// LogUploaded is the outcome of a LogUpload.
-type LogUploaded struct {
+// LogUploadResult is the outcome of a LogUpload.
+type LogUploadResult struct {
 	Validity machinecred.Validity // if it is neither Current nor Next, the upload was refused
 	Stored   bool                 // false if the upload matches no open request
 }
@@ -48,8 +48,8 @@ type Logs interface {
 	// UploadLog replaces the log of a machine. It returns a *LimitError if the machine uploads too often, and
 	// ErrLogsFull if the total size would exceed MaxLogBytes. An error from u.Content is returned unchanged.
 	// After an error, the request stays open.
-	UploadLog(ctx context.Context, u LogUpload) (LogUploaded, error)
+	UploadLog(ctx context.Context, u LogUpload) (LogUploadResult, error)
 	// Log returns a log that is younger than wire.LogLifetime, or else ErrNoLog. It can also return
 	// machine.ErrNotYours and the errors of Machines.Machine.
-	Log(ctx context.Context, id string, by machine.By, now time.Time) (Log, error)
+	Log(ctx context.Context, id string, by machine.Requester, now time.Time) (Log, error)
 }

@@ -28,37 +28,37 @@ type OrderFilter struct {
 	// machine has installed the version or a later one, the machine is deleted, or a person has dismissed the order.
 	Unresolved bool
 
-	// OrLacksFiles makes Failed also select the successes that lack files of --fetch. Unresolved implies it.
-	OrLacksFiles bool
+	// IncludeMissingFiles makes Failed also select the successes that lack files of --fetch. Unresolved implies it.
+	IncludeMissingFiles bool
 }
 
 // MachineRequest identifies the machine that sends an order request or uploads a log.
 type MachineRequest struct {
 	Machine     string
-	Presented   machine.Proof
+	Presented   machine.PresentedCredential
 	At          time.Time
 	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
-	Interval    time.Duration // Policy.Current
+	Interval    time.Duration // Policy.CurrentInterval
 }
 
 // OrderOffer is the result of ClaimOrder.
 type OrderOffer struct {
-	Validity machinecred.Validity // if it is neither Current nor Next, the claim was refused
-	Order    *order.Order         // nil if no order can start now
-	Sealed   []byte               // the encrypted text
-	More     bool                 // another order can start now, too
-	Next     time.Duration        // how long the machine should wait before it polls for orders again
-	Stops    []wire.SealedStop    // if there are any, Order is nil
-	Recalls  []wire.OrderRecall
+	Validity   machinecred.Validity // if it is neither Current nor Next, the claim was refused
+	Order      *order.Order         // nil if no order can start now
+	Sealed     []byte               // the encrypted text
+	HasMore    bool                 // another order can start now, too
+	NextPollIn time.Duration        // how long the machine should wait before it polls for orders again
+	Stops      []wire.SealedStop    // if there are any, Order is nil
+	Recalls    []wire.OrderRecall
 	// NeedsReceipt means that an order of the machine was cancelled, which its next receipt must cover.
 	NeedsReceipt bool
 }
 
 // OrderResult is the result for one order of SubmitBatch or StopOrders. It has either an order or an error.
 type OrderResult struct {
-	Order *order.Order
-	Known bool // the store had the order already
-	Err   error
+	Order         *order.Order
+	AlreadyStored bool // the store had the order already
+	Err           error
 }
 
 // BatchFilter selects batches. Fields with zero values are ignored.
@@ -74,8 +74,8 @@ type BatchFilter struct {
 	Now    time.Time
 }
 
-// OrderReported is the result of ReportOrder.
-type OrderReported struct {
+// OrderReportResult is the result of ReportOrder.
+type OrderReportResult struct {
 	Validity machinecred.Validity // if it is neither Current nor Next, the report was refused
 	Order    *order.Order         // nil if there is no such order
 	Changed  bool                 // the report changed the state
@@ -106,37 +106,37 @@ const MaxOverdue = 10_000
 type Orders interface {
 	// SubmitOrder stores an order. If the machine has an order with the same ID and content, it
 	// returns that order, and created is false. If there is no such machine, the error is
-	// ErrNotFound or a *GoneError. SubmitOrder can also return order.ErrTaken and an
-	// *order.FullError.
-	SubmitOrder(ctx context.Context, s *wire.OrderSubmission, by machine.By, now time.Time) (o *order.Order, created bool, err error)
+	// ErrNotFound or a *GoneError. SubmitOrder can also return order.ErrIDTaken and an
+	// *order.QueueFullError.
+	SubmitOrder(ctx context.Context, s *wire.OrderSubmission, by machine.Requester, now time.Time) (o *order.Order, created bool, err error)
 	// SubmitBatch stores orders in one transaction, and returns one result for each. An order can fail with the errors
 	// of SubmitOrder or with order.ErrInBatch. The whole call can fail with order.ErrPacing or order.ErrRound.
-	SubmitBatch(ctx context.Context, s *wire.BatchSubmission, by machine.By, now time.Time) ([]OrderResult, error)
+	SubmitBatch(ctx context.Context, s *wire.BatchSubmission, by machine.Requester, now time.Time) ([]OrderResult, error)
 	// Batch returns a batch, with the counts of the orders that the person is allowed to see. If there are none, the
 	// error is ErrNotFound.
-	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
+	Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error)
 	// Batches is like Batch for all selected batches, newest first.
-	Batches(ctx context.Context, f BatchFilter, by machine.By) ([]wire.Batch, error)
+	Batches(ctx context.Context, f BatchFilter, by machine.Requester) ([]wire.Batch, error)
 	// CancelBatch cancels the waiting orders of a batch that the person is allowed to see. If that is all of them, it
 	// closes the batch.
-	CancelBatch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.BatchCancelAnswer, error)
+	CancelBatch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.BatchCancelAnswer, error)
 	// StopOrders keeps stops for the machines, and returns one result for each. It cancels a waiting order, and leaves
 	// an ended one as it is. A stop fails with ErrNotFound if the person is not allowed to see its order.
-	StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.By, now time.Time) ([]OrderResult, error)
+	StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.Requester, now time.Time) ([]OrderResult, error)
 	// OverdueOrders calls f for the orders of the selected machines that the person is allowed to see, if
-	// order.Order.Overdue is true at sel.Now. It looks at no more than MaxOverdue machines with unfinished orders.
-	OverdueOrders(ctx context.Context, sel Selection, by machine.By, f func(*order.Order, *machine.Row)) error
+	// order.Order.IsOverdue is true at sel.Now. It looks at no more than MaxOverdue machines with unfinished orders.
+	OverdueOrders(ctx context.Context, sel Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
 	// MachinesByID returns the rows and tombstones with these IDs. It omits unknown IDs.
 	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	// CancelOrder cancels an order. It returns ErrNotFound if there is no such order, or if the
 	// person is not allowed to see it. If it is too late to cancel the order, the error is
 	// order.ErrStarted or order.ErrEnded.
-	CancelOrder(ctx context.Context, machine, id, code string, by machine.By, now time.Time) (*order.Order, error)
+	CancelOrder(ctx context.Context, machine, id, code string, by machine.Requester, now time.Time) (*order.Order, error)
 	// Orders returns the orders that the person is allowed to see, newest first. To get the following page,
 	// pass next as OrderFilter.Before. On the last page, next is 0.
-	Orders(ctx context.Context, f OrderFilter, by machine.By) (all []*order.Order, next uint64, err error)
+	Orders(ctx context.Context, f OrderFilter, by machine.Requester) (all []*order.Order, next uint64, err error)
 	// DismissOrders resolves the selected failures that the person is allowed to see, and returns their number.
-	DismissOrders(ctx context.Context, d wire.Dismissal, by machine.By, now time.Time) (int, error)
+	DismissOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (int, error)
 	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is locked, whether the
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.
@@ -147,9 +147,9 @@ type Orders interface {
 	// something, or the machine would be told to ask again within a minute. It only reads.
 	ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
-	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)
+	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReportResult, error)
 	// Releases returns what the plane knows of releases. That includes orders which the person may not see otherwise.
-	Releases(ctx context.Context, by machine.By, now time.Time) (Releases, error)
+	Releases(ctx context.Context, by machine.Requester, now time.Time) (Releases, error)
 	// CountOrders returns the totals for unfinished orders without reading the disk.
 	CountOrders() OrderCounts
 }

@@ -80,8 +80,8 @@ type PersonInfo struct {
 	Tokens   []string // names, sorted
 }
 
-// Invited describes an invitation that has not been accepted yet.
-type Invited struct {
+// PendingInvitation describes an invitation that has not been accepted yet.
+type PendingInvitation struct {
 	Person    string
 	Role      string
 	By        string
@@ -91,18 +91,18 @@ type Invited struct {
 // PersonChange is an owner's change to a person, or a person's change to their own
 // keys. Exactly one of Lock, Unlock, Remove, Role, AddKey and RemoveKey is set.
 type PersonChange struct {
-	By   machine.By
+	By   machine.Requester
 	At   time.Time
 	Name string
 
-	Lock      bool
-	Unlock    bool
-	Since     time.Time // for Unlock: if set, also remove the keys and tokens added since this time
-	Keep      []string  // for Unlock: fingerprints of keys to exempt from that removal
-	Remove    bool
-	Role      string // the new role
-	AddKey    *Key
-	RemoveKey string // a fingerprint
+	Lock        bool
+	Unlock      bool
+	RevokeSince time.Time // for Unlock: if set, also remove the keys and tokens added since this time
+	KeepKeys    []string  // for Unlock: fingerprints of keys to exempt from that removal
+	Remove      bool
+	Role        string // the new role
+	AddKey      *Key
+	RemoveKey   string // a fingerprint
 	// Access goes with Role, and has the keys of a wire.AccessRequest.
 	Access []AccessKey
 }
@@ -112,15 +112,15 @@ type AccessKey struct {
 	Fingerprint, Key string
 	Until            time.Time
 	View             bool
-	Publishes        machine.Publishing
+	Publishes        machine.PublishScope
 }
 
-// PersonChanged reports what a PersonChange revoked or cancelled.
-type PersonChanged struct {
+// PersonChangeResult reports what a PersonChange revoked or cancelled.
+type PersonChangeResult struct {
 	Sessions    int      // number of sessions that ended
 	Tokens      []string // names of tokens that ended
 	Invitations int      // number of voided invitations to or from the person
-	Keys        []string // fingerprints of the keys removed because of PersonChange.Since
+	Keys        []string // fingerprints of the keys removed because of PersonChange.RevokeSince
 	Orders      int      // number of cancelled orders
 	// Distrusted lists the fingerprints of keys that machines should no longer trust: all of the person's keys
 	// if the person was locked or removed, and otherwise only the removed keys.
@@ -130,27 +130,27 @@ type PersonChanged struct {
 // Persons is the part of a store that handles persons.
 type Persons interface {
 	// Persons returns all persons, sorted by name, and the open invitations.
-	Persons(ctx context.Context, now time.Time) ([]PersonInfo, []Invited, error)
+	Persons(ctx context.Context, now time.Time) ([]PersonInfo, []PendingInvitation, error)
 	// KeyOwner returns the person who owns the key with this fingerprint, and the
 	// key. The error is ErrNotFound for an unknown key and for the key of a locked
 	// person.
 	KeyOwner(ctx context.Context, fingerprint string) (string, Key, error)
 	// ChangePerson applies a change. It changes nothing if it returns ErrNoPerson, machine.ErrNotYours, an
 	// error from package rightschange or one of the errors above.
-	ChangePerson(ctx context.Context, c PersonChange) (PersonChanged, error)
+	ChangePerson(ctx context.Context, c PersonChange) (PersonChangeResult, error)
 }
 
-// By returns the principal as the author of a change. The session is the digest of its login session or token.
-func (p Principal) By(session secret.Digest) machine.By {
-	return machine.By{
+// AsActor returns the principal as the author of a change. The session is the digest of its login session or token.
+func (p Principal) AsActor(session secret.Digest) machine.Requester {
+	return machine.Requester{
 		Actor: p.Kind + ":" + p.Name, Person: p.Person, Session: session,
-		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator, Limited: p.Role == wire.RoleLimited, Publishes: p.Publishes,
+		IsOwner: p.Role == wire.RoleOwner, IsOperator: p.Role == wire.RoleOperator, IsLimited: p.Role == wire.RoleLimited, Publishes: p.Publishes,
 	}
 }
 
 // AsReader is By for a request that changes nothing. A limited person reads the states of all orders, as an operator does.
-func (p Principal) AsReader(session secret.Digest) machine.By {
-	by := p.By(session)
-	by.Operator = by.Operator || by.Limited
+func (p Principal) AsReader(session secret.Digest) machine.Requester {
+	by := p.AsActor(session)
+	by.IsOperator = by.IsOperator || by.IsLimited
 	return by
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// ErrChanged is returned by Share if another replica has changed the record.
+// ErrChanged is returned by PutShared if another replica has changed the record.
 var ErrChanged = errors.New("another replica changed the record")
 
 // Record is a value that the replicas of a plane share. The store does not interpret the value.
@@ -22,20 +22,22 @@ type Record struct {
 type Replicas interface {
 	// Ping returns an error if the store cannot record check-ins because its database is unreachable or read-only.
 	Ping(ctx context.Context) error
-	// Shared returns the records whose names start with prefix, in no particular order. It does not set their
+	// ListShared returns the records whose names start with prefix, in no particular order. It does not set their
 	// Expires field.
-	Shared(ctx context.Context, prefix string) ([]Record, error)
-	// Share writes a record if its stored revision is r.Revision. Otherwise, it returns ErrChanged.
-	Share(ctx context.Context, r Record) error
+	ListShared(ctx context.Context, prefix string) ([]Record, error)
+	// PutShared writes a record if its stored revision is r.Revision. Otherwise, it returns ErrChanged.
+	PutShared(ctx context.Context, r Record) error
 	// SweepShared removes the records that have expired.
 	SweepShared(ctx context.Context, now time.Time) error
 }
 
-type urgent struct{}
+type urgentKey struct{}
 
-// Urgent returns a context whose store calls do not wait for slow list queries. Use it only for the few small
+// WithUrgency returns a context whose store calls do not wait for slow list queries. Use it only for the few small
 // calls that a replica needs in order to answer check-ins.
-func Urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgent{}, true) }
+func WithUrgency(ctx context.Context) context.Context {
+	return context.WithValue(ctx, urgentKey{}, true)
+}
 
-// IsUrgent reports whether Urgent has marked the context.
-func IsUrgent(ctx context.Context) bool { return ctx.Value(urgent{}) != nil }
+// IsUrgent reports whether WithUrgency has marked the context.
+func IsUrgent(ctx context.Context) bool { return ctx.Value(urgentKey{}) != nil }

@@ -20,13 +20,13 @@
 // # Identity
 //
 // Every method that acts for a machine takes the digest of the presented secret and verifies it in the
-// transaction that makes the change (R13). Every method that acts for a user takes a machine.By and checks
+// transaction that makes the change (R13). Every method that acts for a user takes a machine.Requester and checks
 // ownership in that transaction. A change to users's rights also needs a key that vouches for it (package
 // rightschange).
 //
 // # Limits
 //
-// CheckIn, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
+// CheckIn, Rotate, Certify, AuthenticateFetch, ClaimOrder and ReportOrder limit what one machine can make the plane write
 // or issue (machine.RateLimiter). Above the limit, they return a *LimitError. Only requests with an accepted
 // credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
@@ -56,24 +56,24 @@ var (
 	// applied. It may have been fully applied despite the error, if a database connection broke during the
 	// commit.
 	ErrStorage = errors.New("cannot write to the store")
-	// ErrRefused is the error for a login whose key is unknown and whose invitation
+	// ErrLoginRefused is the error for a login whose key is unknown and whose invitation
 	// is unknown, used or expired. All of these cases get the same error.
-	ErrRefused = errors.New("unknown key")
-	ErrClosed  = errors.New("the store is closed")
-	// ErrAuditCopy means that audit entries cannot be pruned, because the exported copy lacks some of them or differs
+	ErrLoginRefused = errors.New("unknown key")
+	ErrClosed       = errors.New("the store is closed")
+	// ErrAuditCopyMismatch means that audit entries cannot be pruned, because the exported copy lacks some of them or differs
 	// from the log.
-	ErrAuditCopy = errors.New("the exported copy does not contain all audit entries that would be removed")
+	ErrAuditCopyMismatch = errors.New("the exported copy does not contain all audit entries that would be removed")
 )
 
-// NewerError means that the store was written by a newer version of planed.
-type NewerError struct {
-	Path     string
-	Has, Max int
+// NewerFormatError means that the store was written by a newer version of planed.
+type NewerFormatError struct {
+	Path       string
+	Found, Max int
 }
 
-func (e *NewerError) Error() string {
+func (e *NewerFormatError) Error() string {
 	return fmt.Sprintf("%s was written by a newer planed: it has format %d, this planed supports formats up to %d; run the newer planed, or restore a backup made before the upgrade",
-		e.Path, e.Has, e.Max)
+		e.Path, e.Found, e.Max)
 }
 
 // LimitError means that a machine exceeded its rate limit (see machine.RateLimiter). The request changed nothing.
@@ -105,22 +105,22 @@ type CheckIn struct {
 type CheckInResult struct {
 	Validity   machinecred.Validity
 	Generation int64 // current generation
-	Asked      machine.Asked
-	Toward     machinecred.Kind    // the target credential kind, if a rotation is requested
-	Versions   machine.Versions    // the versions of signed material that the machine reported
-	Orders     bool                // an order is waiting, and the machine may be able to start it
-	Interval   machine.OwnInterval // the machine's own interval, if it has one
-	Forgot     bool                // see wire.CheckAnswer.DiskForgot; certain to be set only if the check-in changes the row
-	NeedFull   bool                // the check-in is short and would change the row, so the store has ignored it
+	Asked      machine.PendingRequests
+	TargetKind machinecred.Kind         // the target credential kind, if a rotation is requested
+	Versions   machine.MaterialVersions // the versions of signed material that the machine reported
+	HasOrders  bool                     // an order is waiting, and the machine may be able to start it
+	Interval   machine.OwnInterval      // the machine's own interval, if it has one
+	DiskForgot bool                     // see wire.CheckAnswer.DiskForgot; certain to be set only if the check-in changes the row
+	NeedFull   bool                     // the check-in is short and would change the row, so the store has ignored it
 }
 
 // Rotation is a request to stage the next credential of a machine.
 type Rotation struct {
 	Machine     string
-	Presented   machine.Proof
+	Presented   machine.PresentedCredential
 	Generation  int64
 	Digest      secret.Digest
-	Join        *machine.Joining // set if the machine uses an admission in advance
+	Join        *machine.JoinRequest // set if the machine uses an admission in advance
 	At          time.Time
 	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
 }
@@ -129,19 +129,19 @@ type Rotation struct {
 type Certification struct {
 	Machine     string
 	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
-	machine.Certification
+	machine.CertRequest
 }
 
-// Certified is the outcome of a Certification.
-type Certified struct {
-	machine.Rotated
+// CertifyResult is the outcome of a Certification.
+type CertifyResult struct {
+	machine.RotationOutcome
 	Generation int64 // generation of the presented bearer secret
 }
 
-// Admitted is the outcome of an admission.
-type Admitted struct {
+// AdmitResult is the outcome of an admission.
+type AdmitResult struct {
 	Row     *machine.Row
-	Outcome machinecred.Admission
+	Outcome machinecred.AdmitOutcome
 }
 
 // Machines is the part of a store that handles machines.
@@ -149,61 +149,61 @@ type Machines interface {
 	// CheckIn authenticates and records a check-in. A rejected credential is not an error: the result then has a
 	// Validity other than Current or Next. An error from c.Body is returned unchanged.
 	CheckIn(ctx context.Context, c CheckIn) (CheckInResult, error)
-	// Known reports whether "by" is a current or former credential of the machine, without reading the disk. The
+	// KnowsCredential reports whether "by" is a current or former credential of the machine, without reading the disk. The
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
 	// again.
-	Known(id string, by machine.Proof) bool
+	KnowsCredential(id string, by machine.PresentedCredential) bool
 	// Rotate stages the next credential. It returns an error from package machinecred if the rotation itself is
 	// refused.
-	Rotate(ctx context.Context, r Rotation) (machine.Rotated, error)
+	Rotate(ctx context.Context, r Rotation) (machine.RotationOutcome, error)
 	// Certify decides whether the machine gets a certificate. It returns an error from package machinecred if the
 	// key itself is refused.
-	Certify(ctx context.Context, c Certification) (Certified, error)
-	// NoteBehind applies machine.Row.NoteBehind. It writes only if that changes the row.
+	Certify(ctx context.Context, c Certification) (CertifyResult, error)
+	// NoteBehind applies machine.Row.RecordStaleCredential. It writes only if that changes the row.
 	NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error
-	Admit(ctx context.Context, a machine.Admission, now time.Time) (Admitted, error)
+	Admit(ctx context.Context, a machine.Admission, now time.Time) (AdmitResult, error)
 	// Edit applies a person's change to one row. It returns a *GoneError for a
 	// deleted machine and ErrNotFound for an unknown one.
 	Edit(ctx context.Context, id string, change Change) (*machine.Row, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	// IsRetired reports whether a machine had this name until it was renamed or deleted. Another machine may have it now.
-	IsRetired(ctx context.Context, name string) (bool, error)
+	// IsNameRetired reports whether a machine had this name until it was renamed or deleted. Another machine may have it now.
+	IsNameRetired(ctx context.Context, name string) (bool, error)
 	// CountMachines returns the number of machines that are not deleted, without reading the disk.
 	CountMachines() int
 	// EachMachine calls f for every machine that is not deleted, ordered by ID. No
 	// transaction and no lock is held while f runs.
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
-	// Rotations counts the pending rotations without reading the disk.
-	Rotations(p machine.Policy) Rotations
-	// Certificates returns a histogram of the remaining lifetimes of machine certificates, without reading the
+	// PendingRotations counts the pending rotations without reading the disk.
+	PendingRotations(p machine.Policy) RotationCounts
+	// CertificateLifetimes returns a histogram of the remaining lifetimes of machine certificates, without reading the
 	// disk. The "bounds" argument lists the upper bounds of the buckets, in ascending order.
-	Certificates(now time.Time, bounds []time.Duration) (Certificates, error)
+	CertificateLifetimes(now time.Time, bounds []time.Duration) (CertificateHistogram, error)
 }
 
-// Certificates is a histogram of remaining certificate lifetimes. It covers the latest certificate of each
+// CertificateHistogram is a histogram of remaining certificate lifetimes. It covers the latest certificate of each
 // machine that uses mutual TLS. An expired certificate has a remaining lifetime of 0.
-type Certificates struct {
-	Machines     int
-	LeftS        float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
-	CountByBound []uint64 // for each bound, how many certificates have at most this much time left
+type CertificateHistogram struct {
+	Machines         int
+	TotalSecondsLeft float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
+	CountByBound     []uint64 // for each bound, how many certificates have at most this much time left
 }
 
-// Rotations holds the numbers of machines whose credential rotation is pending.
-type Rotations struct {
+// RotationCounts holds the numbers of machines whose credential rotation is pending.
+type RotationCounts struct {
 	Requested int // machines that were asked to rotate and have not done so yet
 	Staged    int // machines whose next generation is staged, but was never used
 	Stuck     int // machines that keep sending check-ins but do not finish their rotation
 }
 
-// Change is a person's change to one machine. Exactly one of Rename, Label, Ask, Revive, Transfer and Delete
+// Change is a person's change to one machine. Exactly one of Rename, Label, Request, Revive, Transfer and Delete
 // is set.
 type Change struct {
-	By       machine.By
+	By       machine.Requester
 	At       time.Time
 	Rename   *string
 	Label    *LabelChange
-	Ask      *machine.Request
+	Request  *machine.Request
 	Revive   *machine.Revival
 	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete   bool
@@ -218,8 +218,8 @@ func (c Change) Apply(r *machine.Row) ([]audit.Event, error) {
 		return r.Rename(c.By, *c.Rename, c.At)
 	case c.Label != nil:
 		return r.Label(c.By, c.Label.Set, c.Label.Remove, c.At)
-	case c.Ask != nil:
-		return r.Ask(c.By, *c.Ask, c.At)
+	case c.Request != nil:
+		return r.AddRequest(c.By, *c.Request, c.At)
 	case c.Revive != nil:
 		return r.Revive(c.By, *c.Revive, c.At)
 	case c.Transfer != nil:
@@ -255,7 +255,7 @@ type Principal struct {
 	Person    string   // the person, or the owner of the token
 	Role      string   // role of the person, or of the token's owner
 	Scopes    []string // of a token, or of the key of a limited person
-	Publishes machine.Publishing
+	Publishes machine.PublishScope
 	Key       string    // fingerprint of the key that opened the session
 	CreatedAt time.Time // set only for a token
 	ExpiresAt time.Time
@@ -276,15 +276,15 @@ type Login struct {
 type Invitation struct {
 	Actor     string             // the inviting person, as in the audit log
 	Session   secret.Digest      // digest of the inviting session; zero for a command on the host of the plane
-	Proof     rightschange.Proof // see machine.By
+	Proof     rightschange.Proof // see machine.Requester
 	Digest    secret.Digest
 	Person    string
 	Role      string
 	At        time.Time
 	ExpiresAt time.Time
-	// If Alone is set, storing the invitation locks all other owners and removes all keys, sessions
+	// If LockOutOthers is set, storing the invitation locks all other owners and removes all keys, sessions
 	// and tokens of Person. No owner can then log in without this invitation.
-	Alone bool
+	LockOutOthers bool
 }
 
 // Token is an automation token without its secret.
@@ -302,21 +302,21 @@ type Token struct {
 // engine needs.
 type SharedSettings interface {
 	rotation.Store
-	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
+	// AuthenticateFetch authenticates a machine that fetches material, using the machine's current row. Any result other
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
 	// first use.
-	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Validity, error)
-	// MachineUsed and CallerUsed record that a request used the old version of a material during a rotation.
-	// MachineUsed is for authenticated machines. CallerUsed is for all other clients, which it groups by API
+	AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error)
+	// RecordMachineUse and RecordCallerUse record that a request used the old version of a material during a rotation.
+	// RecordMachineUse is for authenticated machines. RecordCallerUse is for all other clients, which it groups by API
 	// path.
-	MachineUsed(kind, machine string, now time.Time)
-	CallerUsed(kind, path string, now time.Time)
+	RecordMachineUse(kind, machine string, now time.Time)
+	RecordCallerUse(kind, path string, now time.Time)
 }
 
 // Principals is the part of a store that handles sessions, invitations and tokens.
 type Principals interface {
 	// MayLogin returns the owner of the key, or else the person whom the invitation is for. The error is
-	// ErrRefused if neither is known. MayLogin only reads, so that unauthenticated callers cannot keep the
+	// ErrLoginRefused if neither is known. MayLogin only reads, so that unauthenticated callers cannot keep the
 	// writer busy.
 	MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error)
 	// Login opens a session. It returns an *OthersKeyError if the key belongs to someone other than the invited
@@ -327,13 +327,13 @@ type Principals interface {
 	// ErrNotFound if there is no valid one.
 	Principal(ctx context.Context, d secret.Digest, now time.Time) (Principal, error)
 	Invite(ctx context.Context, i Invitation) error
-	CreateToken(ctx context.Context, t Token, d secret.Digest, by machine.By) error
+	CreateToken(ctx context.Context, t Token, d secret.Digest, by machine.Requester) error
 	// DeleteToken deletes one of the caller's tokens. An owner can delete any token. It returns how many waiting
 	// orders it cancelled because they were submitted with the token.
-	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error)
+	DeleteToken(ctx context.Context, name string, by machine.Requester, now time.Time) (orders int, err error)
 	Tokens(ctx context.Context) ([]Token, error)
-	// TokenTrusts notes Token.Roots. Like LastUsed, it is written with a delay.
-	TokenTrusts(d secret.Digest, roots string)
+	// RecordTokenRoots notes Token.Roots. Like LastUsed, it is written with a delay.
+	RecordTokenRoots(d secret.Digest, roots string)
 	// ExpiringKeys returns wire.Overview.ExpiringKeys. It leaves out locked persons.
 	ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error)
 }
@@ -418,10 +418,10 @@ type Backup interface {
 	BackupAt() (time.Time, error)
 	// BackupRoot returns the root that the plane used at that time, or the zero value if the file does not say.
 	BackupRoot() (Root, error)
-	// Unmark turns the backup into a store that a plane can use. It voids every session, invitation, enrollment
+	// ConvertToLive turns the backup into a store that a plane can use. It voids every session, invitation, enrollment
 	// and order, because each may have been used or ended since the backup. It records the restore in the audit
 	// log.
-	Unmark(ctx context.Context, actor string, now time.Time) (Voided, error)
+	ConvertToLive(ctx context.Context, actor string, now time.Time) (VoidedCounts, error)
 }
 
 // Root identifies a root certificate and the plane that uses it.
@@ -431,7 +431,7 @@ type Root struct {
 	PlaneCreated time.Time `json:"plane_created"` // identifies the plane across rotations
 }
 
-// Voided reports how many items of each kind Unmark voided.
-type Voided struct {
+// VoidedCounts reports how many items of each kind ConvertToLive voided.
+type VoidedCounts struct {
 	Sessions, Invitations, Enrollments, Orders int
 }

@@ -40,7 +40,7 @@ type Timelines interface {
 	NoteRollback(ctx context.Context, e Evidence, now time.Time) (noted bool, err error)
 	// ResolveRollback voids the held orders, and all sessions, invitations and approvals. It returns ErrChanged, and leaves the
 	// rollback unresolved, if the store is no longer in the given epoch.
-	ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (Voided, error)
+	ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (VoidedCounts, error)
 	// NoteReplayed sets Timeline.Replayed.
 	NoteReplayed(ctx context.Context, last wire.AuditHead) error
 }

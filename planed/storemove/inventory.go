@@ -23,18 +23,18 @@ type Count struct {
 
 // inventory counts and hashes the records of a dump, and verifies its audit chain.
 type inventory struct {
-	counts map[ledger.Table]int64
-	sums   map[ledger.Table]hash.Hash
-	head   wire.AuditHead
+	counts      map[ledger.Table]int64
+	hashByTable map[ledger.Table]hash.Hash
+	head        wire.AuditHead
 }
 
 var tables = append([]ledger.Table{ledger.Machines, ledger.Audit, ledger.Requests, ledger.Facts}, ledger.Tables...)
 
-// watch resets the inventory and wraps d, so that each dumped record is added to the inventory.
-func (v *inventory) watch(d ledger.Dump) ledger.Dump {
+// observe resets the inventory and wraps d, so that each dumped record is added to the inventory.
+func (v *inventory) observe(d ledger.Dump) ledger.Dump {
 	*v = inventory{map[ledger.Table]int64{}, map[ledger.Table]hash.Hash{}, audit.Genesis}
 	for _, table := range tables {
-		v.sums[table] = sha256.New()
+		v.hashByTable[table] = sha256.New()
 	}
 
 	return func(ctx context.Context, f func(ledger.Item) error) error {
@@ -49,14 +49,14 @@ func (v *inventory) watch(d ledger.Dump) ledger.Dump {
 
 func (v *inventory) add(item ledger.Item) error {
 	v.counts[item.Table]++
-	fmt.Fprintf(v.sums[item.Table], "%d %d %d %s%s", item.LastCheckIn, len(item.Key), len(item.Value), item.Key, item.Value)
+	fmt.Fprintf(v.hashByTable[item.Table], "%d %d %d %s%s", item.LastCheckIn, len(item.Key), len(item.Value), item.Key, item.Value)
 	switch {
 	case item.Table == ledger.Facts && string(item.Key) == ledger.FactPruned:
 		return json.Unmarshal(item.Value, &v.head)
 	case item.Table == ledger.Audit:
 		e, err := ledger.DecodeEntry(item.Value)
 		if err == nil {
-			v.head, err = audit.Next(v.head, e)
+			v.head, err = audit.VerifyNext(v.head, e)
 		}
 		return err
 	}
@@ -67,13 +67,13 @@ func (v *inventory) add(item ledger.Item) error {
 // compare checks that the target store contains exactly the records that were read from the source.
 func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) error {
 	var got inventory
-	if err := got.watch(target)(ctx, func(ledger.Item) error { return nil }); err != nil {
+	if err := got.observe(target)(ctx, func(ledger.Item) error { return nil }); err != nil {
 		return err
 	}
 
 	for _, table := range tables {
 		c := Count{string(table), v.counts[table], got.counts[table]}
-		if !bytes.Equal(v.sums[table].Sum(nil), got.sums[table].Sum(nil)) {
+		if !bytes.Equal(v.hashByTable[table].Sum(nil), got.hashByTable[table].Sum(nil)) {
 			return fmt.Errorf("table %s was not copied correctly (%d records in the source, %d in the copy)", table, c.Source, c.Target)
 		}
 		r.Tables = append(r.Tables, c)

@@ -60,7 +60,7 @@ type Options struct {
 	// succeeded.
 	Pause func(context.Context) error
 
-	interrupt func() error // for tests: called between two steps
+	betweenSteps func() error // for tests: called between two steps
 }
 
 // move holds the state of one call to ToPostgres or ToFile.
@@ -83,13 +83,13 @@ func ToFile(ctx context.Context, o Options) (*Report, error) {
 }
 
 func run(ctx context.Context, o Options, to string, f func(*move, context.Context) error) (*Report, error) {
-	db, err := datadir.Connect(o.Dir, o.DSNFile)
+	db, err := datadir.ConnectPostgres(o.Dir, o.DSNFile)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
 
-	unlock, err := datadir.LockMove(ctx, o.Dir)
+	unlock, err := datadir.LockMigration(ctx, o.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func run(ctx context.Context, o Options, to string, f func(*move, context.Contex
 
 	m := &move{Options: o, db: db, path: filepath.Join(o.Dir, datadir.FileStore), report: Report{Schema: Schema, Store: to, Tables: []Count{}}}
 	if m.status, err = db.Status(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
-		return nil, refuse("%s", err)
+		return nil, refusalError("%s", err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -109,16 +109,16 @@ func run(ctx context.Context, o Options, to string, f func(*move, context.Contex
 	return &m.report, err
 }
 
-func refuse(format string, args ...any) *fault.Error {
+func refusalError(format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, wire.CodeConflict, format, args...)
 }
 
-// steps runs the steps until one fails.
-func (m *move) steps(all ...func() error) error {
+// runSteps runs the steps until one fails.
+func (m *move) runSteps(all ...func() error) error {
 	for _, step := range all {
 		err := step()
-		if err == nil && m.interrupt != nil {
-			err = m.interrupt()
+		if err == nil && m.betweenSteps != nil {
+			err = m.betweenSteps()
 		}
 		if err != nil {
 			return err
@@ -127,22 +127,22 @@ func (m *move) steps(all ...func() error) error {
 	return nil
 }
 
-// setGrace is how long a change of state may continue after an interrupt.
-const setGrace = 30 * time.Second
+// setStateGrace is how long a change of state may continue after an interrupt.
+const setStateGrace = 30 * time.Second
 
-// set changes the database's state. It outlasts an interrupt, which could otherwise leave neither store live.
-func (m *move) set(interruptible context.Context, state postgres.State, token string) error {
+// setState changes the database's state. It outlasts an interrupt, which could otherwise leave neither store live.
+func (m *move) setState(interruptible context.Context, state postgres.State, token string) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(interruptible))
 	defer cancel()
 
 	stop := context.AfterFunc(interruptible, func() {
-		backoff.Sleep(ctx, setGrace)
+		backoff.Sleep(ctx, setStateGrace)
 		cancel()
 	})
 	defer stop()
 
 	to := postgres.Status{State: state, Token: token}
-	err := m.db.Set(ctx, m.status, to)
+	err := m.db.SetStatus(ctx, m.status, to)
 	if err == nil {
 		m.status = to
 	}
@@ -153,7 +153,7 @@ func (m *move) set(interruptible context.Context, state postgres.State, token st
 // openFile opens a bbolt file. It waits up to a minute for a running plane to release the file.
 func openFile(ctx context.Context, path string) (*bolt.Store, error) {
 	for end := time.Now().Add(time.Minute); ; {
-		s, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true, Fenced: true}) // waits a second for the lock
+		s, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoad: true, AllowFenced: true}) // waits a second for the lock
 		if !errors.Is(err, bolt.ErrInUse) || ctx.Err() != nil || time.Now().After(end) {
 			return s, err
 		}
@@ -162,20 +162,20 @@ func openFile(ctx context.Context, path string) (*bolt.Store, error) {
 
 func (m *move) toPostgres(ctx context.Context) error {
 	used, err := datadir.DSNFile(m.Dir)
-	moved := refuse("the plane in %s has already moved to another database", m.Dir).
+	moved := refusalError("the plane in %s has already moved to another database", m.Dir).
 		WithHint("first move it back with planed migrate --to %s; if that database is lost, see planed help restore", command.Quote(m.Dir))
 	switch state := m.status.State; {
 	case err != nil:
 		return err
 	case state == postgres.Live && used != "":
-		if same, err := m.sameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
+		if same, err := m.hasSameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
 			return cmp.Or[error](err, moved)
 		}
 		return datadir.SetDSNFile(m.Dir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
-		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").
+		return refusalError("the database is not empty: it already holds this plane's data, or an outdated copy of it").
 			WithHint("create a new database; planed never overwrites one")
 	}
 
@@ -189,13 +189,13 @@ func (m *move) toPostgres(ctx context.Context) error {
 	}
 	defer file.Close()
 
-	token := file.Token()
+	token := file.FenceToken()
 	if token == "" {
 		token = rand.Text()
 		var source inventory
-		err = m.steps(
-			func() error { return m.set(ctx, postgres.Arriving, token) },
-			func() error { return m.db.Load(ctx, token, source.watch(file.Dump)) },
+		err = m.runSteps(
+			func() error { return m.setState(ctx, postgres.Arriving, token) },
+			func() error { return m.db.Load(ctx, token, source.observe(file.Dump)) },
 			func() error { return source.compare(ctx, m.db.Dump, &m.report) },
 			func() error { return file.Fence(token) })
 	} else if token != m.status.Token {
@@ -205,9 +205,9 @@ func (m *move) toPostgres(ctx context.Context) error {
 		return err
 	}
 
-	return m.steps(
+	return m.runSteps(
 		func() error { return datadir.SetDSNFile(m.Dir, m.DSNFile) },
-		func() error { return m.set(ctx, postgres.Live, token) })
+		func() error { return m.setState(ctx, postgres.Live, token) })
 }
 
 func (m *move) toFile(ctx context.Context) error {
@@ -216,17 +216,17 @@ func (m *move) toFile(ctx context.Context) error {
 	case err != nil:
 		return err
 	case state == postgres.Empty || state == postgres.Arriving:
-		return refuse("%s", postgres.ErrEmpty).WithHint("check the connection string in %s", command.Quote(m.DSNFile))
+		return refusalError("%s", postgres.ErrEmpty).WithHint("check the connection string in %s", command.Quote(m.DSNFile))
 	case used == "" && state == postgres.Left:
 		return nil
 	case used == "":
-		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("specify a replica's data directory")
+		return refusalError("the plane in %s does not use PostgreSQL", m.Dir).WithHint("specify a replica's data directory")
 	}
 
 	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
 	// which could bring deleted machines back.
-	if same, err := m.sameDSN(used); !same {
-		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").
+	if same, err := m.hasSameDSN(used); !same {
+		return cmp.Or[error](err, refusalError("the connection string in --postgres-dsn-file is not the one that the plane uses").
 			WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {
@@ -235,32 +235,32 @@ func (m *move) toFile(ctx context.Context) error {
 
 	if m.status.State != postgres.Left {
 		token := rand.Text()
-		err := m.steps(
-			func() error { return m.set(ctx, postgres.Leaving, token) },
+		err := m.runSteps(
+			func() error { return m.setState(ctx, postgres.Leaving, token) },
 			func() error {
-				err := m.fetch(ctx, token)
+				err := m.copyToFile(ctx, token)
 				if err != nil {
-					m.set(ctx, postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
+					m.setState(ctx, postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
 				}
 				return err
 			},
-			func() error { return m.set(ctx, postgres.Left, token) })
+			func() error { return m.setState(ctx, postgres.Left, token) })
 		if err != nil {
 			return err
 		}
 	}
 
-	return m.steps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
+	return m.runSteps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
 }
 
-// fetch copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
+// copyToFile copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
 // completes.
-func (m *move) fetch(ctx context.Context, token string) error {
-	switch old, err := bolt.FenceOf(m.path); {
+func (m *move) copyToFile(ctx context.Context, token string) error {
+	switch old, err := bolt.ReadFenceToken(m.path); {
 	case (err == nil && old == "") || errors.Is(err, bolt.ErrInUse):
-		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it elsewhere")
+		return refusalError("%s is a working store, which planed never overwrites", m.path).WithHint("move it elsewhere")
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
+		return refusalError("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
 	}
 
 	if err := durable.RemoveTempFilesOf(m.path); err != nil {
@@ -276,7 +276,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 	defer os.Remove(tmp.Name())
 
 	var source inventory
-	if err := bolt.Build(ctx, tmp.Name(), token, source.watch(m.db.Dump)); err != nil {
+	if err := bolt.Build(ctx, tmp.Name(), token, source.observe(m.db.Dump)); err != nil {
 		return err
 	}
 
@@ -296,7 +296,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 }
 
 func (m *move) unfence(ctx context.Context) error {
-	elsewhere := refuse("the plane no longer uses this database, but its store was not moved to %s", m.Dir).
+	elsewhere := refusalError("the plane no longer uses this database, but its store was not moved to %s", m.Dir).
 		WithHint("use the same data directory as in the earlier migration or restore")
 	file, err := openFile(ctx, m.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -306,15 +306,15 @@ func (m *move) unfence(ctx context.Context) error {
 	}
 	defer file.Close()
 
-	if token := file.Token(); token != "" && token != m.status.Token {
+	if token := file.FenceToken(); token != "" && token != m.status.Token {
 		return elsewhere
 	}
 
 	return file.Fence("")
 }
 
-// sameDSN reports whether the given file contains the same connection string as m.DSNFile.
-func (m *move) sameDSN(file string) (bool, error) {
+// hasSameDSN reports whether the given file contains the same connection string as m.DSNFile.
+func (m *move) hasSameDSN(file string) (bool, error) {
 	theirs, err := postgres.ReadDSN(file)
 	if err != nil {
 		return false, err

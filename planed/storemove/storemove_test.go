@@ -45,7 +45,7 @@ func must(t testing.TB, err error) {
 // pruned audit log.
 func newPlane(t testing.TB, machines int) Options {
 	ctx, dir, now, by := t.Context(), t.TempDir(), time.Now().Truncate(time.Second), storetest.Owner
-	_, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: "https://localhost", Owner: "dana", Now: time.Now()})
+	_, err := datadir.Init(ctx, datadir.InitOptions{Dir: dir, URL: "https://localhost", Owner: "dana", Now: time.Now()})
 	must(t, err)
 	s, err := bolt.Open(filepath.Join(dir, datadir.FileStore), bolt.Options{})
 	must(t, err)
@@ -81,10 +81,10 @@ func newPlane(t testing.TB, machines int) Options {
 	_, err = s.Edit(ctx, rows[1].ID, store.Change{By: by, At: now, Delete: true})
 	must(t, err)
 
-	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Ask: &machine.Request{Kind: wire.RequestLogs}})
+	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 	must(t, err)
 	_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: id, Presented: machine.Bearer(key), At: now},
-		Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
+		RequestedAt: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 	must(t, err)
 
 	for _, name := range []string{"a", "b"} {
@@ -172,7 +172,7 @@ func TestInterruptedMoveCanBeRepeated(t *testing.T) { // R23
 		interrupted = false
 		for way, move := range bothWays {
 			first, n := o, 0
-			first.interrupt = func() error {
+			first.betweenSteps = func() error {
 				if n++; n < steps {
 					return nil
 				}
@@ -212,7 +212,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	sql := func(statement string) error { _, err := db.SQL(statement); return err }
 	refused(ToFile, o, "does not contain a plane")
 	stale, altering := copied(), o
-	altering.interrupt = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
+	altering.betweenSteps = func() error { return sql(`UPDATE record SET value = 'x' WHERE kind = 'log_text'`) }
 	refused(ToPostgres, altering, "log_text was not copied correctly")
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
@@ -265,11 +265,11 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	// second restore, to simulate that the first one was killed before that step.
 	for range 2 {
 		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
-		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})
+		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, BackupFile: filepath.Join(o.Dir, datadir.FileStore), SkipReplay: true, Now: time.Now})
 		must(t, err)
 	}
 
-	if token, err := bolt.FenceOf(filepath.Join(o.Dir, restore.FormerFile)); err != nil || token != "" {
+	if token, err := bolt.ReadFenceToken(filepath.Join(o.Dir, restore.FormerFile)); err != nil || token != "" {
 		t.Errorf("the previous store is no copy of the database: %q, %v", token, err)
 	}
 	if file, database := serving(t, o, db); !file || database {

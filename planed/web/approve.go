@@ -15,19 +15,19 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// start handles GET /approve.
-func (p *Pages) start(w http.ResponseWriter, _ *http.Request, v visitor) {
-	p.show(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
+// showCodeForm handles GET /approve.
+func (p *Pages) showCodeForm(w http.ResponseWriter, _ *http.Request, v visitor) {
+	p.render(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
 }
 
-// refused explains why a code did not work. Used, expired, refused and unknown
+// showCodeError explains why a code did not work. Used, expired, refused and unknown
 // codes look the same (R7).
-func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
+func (p *Pages) showCodeError(w http.ResponseWriter, v visitor, err error) {
 	out := page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true}
 	status := http.StatusServiceUnavailable
-	var blocked *store.BlockedError
+	var blocked *store.TooManyGuessesError
 
-	var living *store.LivingError
+	var living *store.AlreadyAdmittedError
 	switch {
 	case errors.Is(err, store.ErrNoCode):
 		status, out.Message = http.StatusNotFound, "No machine is waiting with this code. Compare it with the code on the machine. A code can be used once and expires after ten minutes."
@@ -40,7 +40,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+
 			", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
 	case errors.Is(err, store.ErrSessionEnded):
-		p.signedOut(w, http.StatusUnauthorized)
+		p.showSignedOut(w, http.StatusUnauthorized)
 		return
 	case errors.Is(err, machine.ErrNotYours):
 		status, out.Message = http.StatusForbidden, "This installation belongs to another user."
@@ -49,18 +49,20 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		out.Message = "The plane is temporarily unavailable. Try again later."
 	}
 
-	p.show(w, status, out)
+	p.render(w, status, out)
 }
 
-// look handles POST /approve/look.
-func (p *Pages) look(w http.ResponseWriter, r *http.Request, v visitor) { p.review(w, r, v, nil) }
+// handleLook handles POST /approve/look.
+func (p *Pages) handleLook(w http.ResponseWriter, r *http.Request, v visitor) {
+	p.showReview(w, r, v, nil)
+}
 
-// review shows the waiting machine. If the submitted form was invalid, it also shows the error.
-func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong error) {
-	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
-	req, err := p.Store.Look(r.Context(), d, v.by(), p.Now())
+// showReview shows the waiting machine. If the submitted form was invalid, it also shows the error.
+func (p *Pages) showReview(w http.ResponseWriter, r *http.Request, v visitor, wrong error) {
+	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
+	req, err := p.Store.LookUpCode(r.Context(), d, v.actor(), p.Now())
 	if err != nil {
-		p.refused(w, v, err)
+		p.showCodeError(w, v, err)
 		return
 	}
 
@@ -81,13 +83,13 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 	if wrong != nil {
 		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+wrong.Error()+"."
 	}
-	p.show(w, status, out)
+	p.render(w, status, out)
 }
 
-// decide handles POST /approve/decide.
-func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
-	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
-	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
+// handleDecide handles POST /approve/decide.
+func (p *Pages) handleDecide(w http.ResponseWriter, r *http.Request, v visitor) {
+	d, normal, _ := enroll.DigestCode(r.PostFormValue("code"))
+	dec := store.Decision{By: v.actor(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
 	done := page{
 		Title:   "Denied",
 		Person:  v.Person,
@@ -98,7 +100,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
-		p.show(w, http.StatusBadRequest, page{
+		p.render(w, http.StatusBadRequest, page{
 			Title:   "Approve a machine",
 			Person:  v.Person,
 			Token:   p.formToken(v),
@@ -108,21 +110,21 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		})
 		return
 	case dec.Approve && p.RequireTouch:
-		p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+		p.render(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
 			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.FormatCode(normal)})
 		return
 	case dec.Approve:
 		var err error
 		if dec.Name, dec.Labels, err = nameAndLabels(r); err != nil {
-			p.review(w, r, v, err)
+			p.showReview(w, r, v, err)
 			return
 		}
 	}
 
-	if p.Deciding != nil {
-		if wait := p.Deciding(v.session, v.Principal); wait > 0 {
+	if p.DecisionDelay != nil {
+		if wait := p.DecisionDelay(v.session, v.Principal); wait > 0 {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			p.show(w, http.StatusTooManyRequests, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+			p.render(w, http.StatusTooManyRequests, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
 				Message: "You have made too many changes. Try again later."})
 			return
 		}
@@ -130,7 +132,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 
 	did, err := p.Store.Decide(r.Context(), dec)
 	if err != nil {
-		p.refused(w, v, err)
+		p.showCodeError(w, v, err)
 		return
 	}
 
@@ -146,7 +148,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		}
 	}
 
-	p.show(w, http.StatusOK, done)
+	p.render(w, http.StatusOK, done)
 }
 
 // nameAndLabels reads the machine's name and labels from the approval form.
@@ -171,6 +173,6 @@ func nameAndLabels(r *http.Request) (name string, labels map[string]string, err 
 
 // nameIsTaken reports whether another machine has the same name.
 func (p *Pages) nameIsTaken(r *http.Request, row *machine.Row) bool {
-	found, _ := p.Store.FindMachines(r.Context(), p.selection(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
+	found, _ := p.Store.FindMachines(r.Context(), p.withPolicy(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
 	return row.Name != "" && len(found) > 1
 }

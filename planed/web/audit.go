@@ -22,9 +22,9 @@ type auditList struct {
 	Next    string       // link to older entries
 }
 
-// audit handles GET /audit.
-func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
-	end, err := before(r)
+// auditData handles GET /audit.
+func (p *Pages) auditData(r *http.Request, _ visitor) (any, error) {
+	end, err := beforeParam(r)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 	}
 
 	if len(out.Entries) == pageRows && first > 1 {
-		out.Next = nextPage(r, "before", strconv.FormatUint(first, 10))
+		out.Next = nextPageQuery(r, "before", strconv.FormatUint(first, 10))
 	}
 
 	return out, err

@@ -40,8 +40,8 @@ func titleOf(kind, id string) string {
 // maxNames is how many machines a line names before it counts the others.
 const maxNames = 3
 
-// someNames names the first of "count" machines.
-func someNames(names []string, count int) string {
+// abbreviateNames names the first of "count" machines.
+func abbreviateNames(names []string, count int) string {
 	names = names[:min(len(names), maxNames)]
 	if count > len(names) {
 		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), count-len(names))
@@ -57,7 +57,7 @@ func scopeOf(about *wire.BatchAbout) string {
 	case about.All:
 		return "all machines"
 	}
-	return cmp.Or(about.Selector, someNames(about.Names, len(about.Names)))
+	return cmp.Or(about.Selector, abbreviateNames(about.Names, len(about.Names)))
 }
 
 // describeBatch is showBatch with the scope. It names the machines of a batch that was not for a selector.
@@ -67,7 +67,7 @@ func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (sho
 		return shown, nil
 	}
 
-	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.by())
+	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.actor())
 	var names []string
 	for _, o := range orders {
 		_, name := p.machineOf(ctx, o.Machine)
@@ -75,7 +75,7 @@ func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (sho
 	}
 
 	slices.Sort(names)
-	shown.Scope = someNames(names, b.Counts.All)
+	shown.Scope = abbreviateNames(names, b.Counts.All)
 	return shown, err
 }
 
@@ -97,7 +97,7 @@ type barPart struct {
 
 // Bar returns the parts of the batch's progress bar. The waiting orders are the rest.
 func (b shownBatch) Bar() []barPart {
-	return inSequence([]barPart{
+	return stackBarParts([]barPart{
 		{Class: "succeeded", Len: b.Counts.Succeeded},
 		{Class: "failed", Len: b.Counts.Failed},
 		{Class: "running", Len: b.Running},
@@ -105,8 +105,8 @@ func (b shownBatch) Bar() []barPart {
 	})
 }
 
-// inSequence lets each part begin where the one before it ends.
-func inSequence(parts []barPart) []barPart {
+// stackBarParts lets each part begin where the one before it ends.
+func stackBarParts(parts []barPart) []barPart {
 	for i := 1; i < len(parts); i++ {
 		parts[i].From = parts[i-1].From + parts[i-1].Len
 	}
@@ -133,9 +133,9 @@ func (b shownBatch) DescribePacing() (descriptions []string) {
 // batchList is the data for the Batches page.
 type batchList struct{ Batches []shownBatch }
 
-// batches handles GET /batches. It shows the latest batches that the person is allowed to see.
-func (p *Pages) batches(r *http.Request, v visitor) (any, error) {
-	all, err := p.Store.Batches(r.Context(), store.BatchFilter{Limit: pageRows, Now: p.Now()}, v.by())
+// batchListData handles GET /batches. It shows the latest batches that the person is allowed to see.
+func (p *Pages) batchListData(r *http.Request, v visitor) (any, error) {
+	all, err := p.Store.Batches(r.Context(), store.BatchFilter{Limit: pageRows, Now: p.Now()}, v.actor())
 	out := &batchList{}
 	for _, b := range all {
 		shown, err := p.describeBatch(r.Context(), b, v)
@@ -153,21 +153,21 @@ type batchPage struct {
 	orderList
 }
 
-var errNoBatch = &refusal{http.StatusNotFound, "There is no such batch."}
+var errNoBatch = &pageError{http.StatusNotFound, "There is no such batch."}
 
-// batch handles GET /batches/{submitter}/{id}.
-func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
+// batchData handles GET /batches/{submitter}/{id}.
+func (p *Pages) batchData(r *http.Request, v visitor) (any, error) {
 	submitter, id := r.PathValue("submitter"), r.PathValue("id")
 	if wire.CheckName(submitter) != nil || !wire.IsOrderID(id) {
-		return nil, badAddress("batch")
+		return nil, badURLError("batch")
 	}
 
-	from, err := before(r)
+	from, err := beforeParam(r)
 	if err != nil {
 		return nil, err
 	}
 
-	b, err := p.Store.Batch(r.Context(), submitter, id, v.by(), p.Now())
+	b, err := p.Store.Batch(r.Context(), submitter, id, v.actor(), p.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, errNoBatch
 	}
@@ -186,7 +186,7 @@ func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
 	var next uint64
 	out.Orders, next, err = p.findOrders(r.Context(), filter, v)
 	if next != 0 {
-		out.Next = nextPage(r, "before", strconv.FormatUint(next, 10))
+		out.Next = nextPageQuery(r, "before", strconv.FormatUint(next, 10))
 	}
 
 	return out, err

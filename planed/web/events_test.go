@@ -32,7 +32,7 @@ func TestHistoryAndProblemsFitScreensInChromium(t *testing.T) {
 		return
 	}
 	s := newSite(t)
-	s.pages.Server = func(context.Context, machine.By) (wire.Overview, error) {
+	s.pages.ServerOverview = func(context.Context, machine.Requester) (wire.Overview, error) {
 		return wire.Overview{LowDisk: &wire.LowDisk{FreeBytes: 900 << 20, AuditBytes: 300 << 20}}, nil
 	}
 	ago := func(days int) time.Time { return s.clock.Now().AddDate(0, 0, -days) }
@@ -40,9 +40,9 @@ func TestHistoryAndProblemsFitScreensInChromium(t *testing.T) {
 	away := s.running("kiosk-2", "shop")
 	s.clock.Advance(25 * oneDay)
 	s.running("kiosk-at-the-station", "shop", wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check app=2.0 fails"})
-	must(t, s.store.RecordStart(t.Context(), machine.Epoch{Alive: ago(20), Opened: ago(20).Add(time.Hour)}, ago(25)))
-	must(t, s.store.RecordPresence(t.Context(), []history.Presence{{Machine: away, Absent: true, LastCheckIn: ago(9)},
-		{Machine: away, LastCheckIn: ago(8)}, {Machine: away, Absent: true, LastCheckIn: ago(2), Reason: wire.ReasonSignal}}))
+	must(t, s.store.RecordStart(t.Context(), machine.Epoch{LastAliveAt: ago(20), OpenedAt: ago(20).Add(time.Hour)}, ago(25)))
+	must(t, s.store.RecordPresence(t.Context(), []history.PresenceObservation{{Machine: away, Absent: true, LastCheckIn: ago(9)},
+		{Machine: away, LastCheckIn: ago(8)}, {Machine: away, Absent: true, LastCheckIn: ago(2), StopReason: wire.ReasonSignal}}))
 	s.clock.Advance(5 * time.Minute)
 
 	b := s.chromium()

@@ -40,6 +40,6 @@ func FuzzForms(f *testing.F) {
 // nobody is a store without sessions. Its other methods panic.
 type nobody struct{ Store }
 
-func (nobody) Browser(context.Context, secret.Digest, time.Time) (store.Principal, error) {
+func (nobody) BrowserPrincipal(context.Context, secret.Digest, time.Time) (store.Principal, error) {
 	return store.Principal{}, store.ErrNotFound
 }

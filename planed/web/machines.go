@@ -15,22 +15,22 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// state is an option in the state filter on the Machines page.
-type state struct {
+// stateFilter is an option in the state filter on the Machines page.
+type stateFilter struct {
 	Key, Title string
 	selection  store.Selection
 }
 
-var states = allStates()
+var stateFilters = allStateFilters()
 
-func allStates() []state {
-	all := []state{
+func allStateFilters() []stateFilter {
+	all := []stateFilter{
 		{"", "Any", store.Selection{}},
 		{"accepting", "Accepting", store.Selection{Accepting: new(true)}},
 		{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
 	}
-	for _, kind := range attention.Indexed {
-		all = append(all, state{stateKey(kind.Name), kind.Machines.Title, attention.Candidates(kind.Name)})
+	for _, kind := range attention.IndexedKinds {
+		all = append(all, stateFilter{stateKey(kind.Name), kind.Machines.Title, attention.Candidates(kind.Name)})
 	}
 	return all
 }
@@ -74,27 +74,27 @@ func failingChecks(r wire.MachineReadiness) (details []string) {
 	return details
 }
 
-// selection adds the policy and the current time to sel, so that the store can compute presence.
-func (p *Pages) selection(sel store.Selection) store.Selection {
+// withPolicy adds the policy and the current time to sel, so that the store can compute presence.
+func (p *Pages) withPolicy(sel store.Selection) store.Selection {
 	sel.Policy, sel.Now = p.Policy, p.Now()
 	return sel
 }
 
-// find returns at most limit machines. If there are more, next is the cursor for the following page.
-func (p *Pages) find(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (all []wire.Machine, next string, err error) {
-	sortKeys, err := p.Store.FindMachines(ctx, p.selection(sel), after, limit+1)
+// findMachines returns at most limit machines. If there are more, next is the cursor for the following page.
+func (p *Pages) findMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (all []wire.Machine, next string, err error) {
+	sortKeys, err := p.Store.FindMachines(ctx, p.withPolicy(sel), after, limit+1)
 	if err != nil {
 		return nil, "", err
 	}
 	if len(sortKeys) > limit {
 		sortKeys, next = sortKeys[:limit], sortKeys[limit-1].String()
 	}
-	all, err = p.read(ctx, sel, sortKeys)
+	all, err = p.readMachines(ctx, sel, sortKeys)
 	return all, next, err
 }
 
-func (p *Pages) read(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
-	err = p.Store.ReadMachines(ctx, p.selection(sel), sortKeys, func(r *machine.Row) error {
+func (p *Pages) readMachines(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
+	err = p.Store.ReadMachines(ctx, p.withPolicy(sel), sortKeys, func(r *machine.Row) error {
 		all = append(all, r.View(p.Policy, p.Store.Epoch(), p.Now()))
 		return nil
 	})
@@ -104,51 +104,51 @@ func (p *Pages) read(ctx context.Context, sel store.Selection, sortKeys []wire.M
 // machineList is the data for the Machines page.
 type machineList struct {
 	Name, Labels, Owner, State string // the filter
-	States                     []state
+	States                     []stateFilter
 	Machines                   []wire.Machine
 	Next                       string // link to the next page
 }
 
-// machines handles GET /machines.
-func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
+// machineListData handles GET /machines.
+func (p *Pages) machineListData(r *http.Request, _ visitor) (_ any, err error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
-	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: states}
-	i := slices.IndexFunc(states, func(s state) bool { return s.Key == out.State })
+	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: stateFilters}
+	i := slices.IndexFunc(stateFilters, func(s stateFilter) bool { return s.Key == out.State })
 	if i < 0 {
-		return out, badAddress("state")
+		return out, badURLError("state")
 	}
 
 	after, ok := wire.ParseMachineSortKey(field("after"))
 	if !ok && field("after") != "" {
-		return out, badAddress("position")
+		return out, badURLError("position")
 	}
 
-	sel := states[i].selection
+	sel := stateFilters[i].selection
 	if sel.NamePrefix, sel.Owner = out.Name, out.Owner; strings.HasPrefix(out.Name, wire.MachineIDPrefix) {
 		sel.NamePrefix, sel.Prefix = "", out.Name
 	}
 
 	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
-		return out, &refusal{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db."}
+		return out, &pageError{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db."}
 	}
-	if out.Machines, out.Next, err = p.find(r.Context(), sel, after, pageRows); out.Next != "" {
-		out.Next = nextPage(r, "after", out.Next)
+	if out.Machines, out.Next, err = p.findMachines(r.Context(), sel, after, pageRows); out.Next != "" {
+		out.Next = nextPageQuery(r, "after", out.Next)
 	}
 
 	return out, err
 }
 
-// machine handles GET /machines/{id}.
-func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
+// machineData handles GET /machines/{id}.
+func (p *Pages) machineData(r *http.Request, _ visitor) (any, error) {
 	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
 	if gone, ok := errors.AsType[*store.GoneError](err); ok {
-		return nil, &refusal{
+		return nil, &pageError{
 			http.StatusGone,
 			fmt.Sprintf("This machine was deleted by %s at %s UTC.", gone.Deleted.By, gone.Deleted.At.UTC().Format(time.DateTime)),
 		}
 	}
 	if errors.Is(err, store.ErrNotFound) {
-		return nil, &refusal{http.StatusNotFound, "No machine has this ID."}
+		return nil, &pageError{http.StatusNotFound, "No machine has this ID."}
 	}
 	if err != nil {
 		return nil, err

@@ -35,20 +35,20 @@ type orderList struct {
 	Next    string // link to older orders
 }
 
-// orders handles GET /orders. It shows the latest orders that the person is allowed to see.
-func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
+// orderListData handles GET /orders. It shows the latest orders that the person is allowed to see.
+func (p *Pages) orderListData(r *http.Request, v visitor) (any, error) {
 	out := &orderList{Machine: r.FormValue("machine"), Failed: r.FormValue("state") == "failed"}
 	if out.Machine != "" && !wire.IsMachineID(out.Machine) {
-		return nil, badAddress("machine ID")
+		return nil, badURLError("machine ID")
 	}
 
-	n, err := before(r)
+	n, err := beforeParam(r)
 	if err != nil {
 		return nil, err
 	}
 
 	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, Before: n, Limit: pageRows}, v); n != 0 {
-		out.Next = nextPage(r, "before", strconv.FormatUint(n, 10))
+		out.Next = nextPageQuery(r, "before", strconv.FormatUint(n, 10))
 	}
 
 	return out, err
@@ -56,14 +56,14 @@ func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
 
 func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v visitor) (shown []shownOrder, next uint64, err error) {
 	f.Now = p.Now()
-	all, next, err := p.Store.Orders(ctx, f, v.by())
+	all, next, err := p.Store.Orders(ctx, f, v.actor())
 	return p.showOrders(ctx, all, f.Now), next, err
 }
 
 func (p *Pages) showOrders(ctx context.Context, all []*order.Order, now time.Time) (shown []shownOrder) {
 	for _, o := range all {
 		m, name := p.machineOf(ctx, o.Machine)
-		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().Opened), o.Failed(now)})
+		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().OpenedAt), o.Failed(now)})
 	}
 	return shown
 }

@@ -95,5 +95,5 @@ func (s *site) addMember(name string) {
 	})
 
 	must(t, err)
-	s.by[name] = machine.By{Actor: "person:" + name, Person: name, Session: sess.Digest()}
+	s.by[name] = machine.Requester{Actor: "person:" + name, Person: name, Session: sess.Digest()}
 }

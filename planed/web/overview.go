@@ -46,14 +46,14 @@ type card struct {
 	Machines    []wire.Machine
 }
 
-func (p *Pages) card(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c card, err error) {
+func (p *Pages) buildCard(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c card, err error) {
 	c = card{Title: title, Link: "/machines?" + query.Encode(), Count: count}
-	c.Machines, _, err = p.find(ctx, sel, wire.MachineSortKey{}, cardRows)
+	c.Machines, _, err = p.findMachines(ctx, sel, wire.MachineSortKey{}, cardRows)
 	return c, err
 }
 
-// overview handles GET /. The query parameter "by" names the label to group by.
-func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
+// overviewData handles GET /. The query parameter "by" names the label to group by.
+func (p *Pages) overviewData(r *http.Request, v visitor) (_ any, err error) {
 	ctx, out := r.Context(), &overviewPage{By: r.FormValue("by")}
 	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
 		return nil, err
@@ -61,20 +61,20 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 
 	out.Keys = slices.DeleteFunc(out.Keys, func(key string) bool { return key == naming.SilenceLabel }) // it is a setting
 	if out.By != "" && wire.CheckName(out.By) != nil {
-		return nil, badAddress("label")
+		return nil, badURLError("label")
 	}
 	if out.By == "" && len(out.Keys) > 0 {
 		out.By = out.Keys[max(0, slices.Index(out.Keys, "env"))]
 	}
 
-	all := p.selection(store.Selection{})
+	all := p.withPolicy(store.Selection{})
 	stats, err := p.Store.MachineStats(ctx, all, out.By)
 	if err != nil {
 		return nil, err
 	}
 
 	out.Counts = stats.Counts
-	finder := attention.Finder{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
+	finder := attention.Finder{Orders: p.Store, Policy: p.Policy, By: v.actor(), Now: all.Now}
 	if err := p.addConcerns(ctx, out, finder, stats); err != nil {
 		return nil, err
 	}
@@ -104,14 +104,14 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 		out.Paused = append(out.Paused, showBatch(b))
 	}
 
-	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
+	if out.Expiring, err = p.Expiry.Expiring(ctx, v.actor(), p.Now()); err != nil {
 		return nil, err
 	}
 	if out.Problems, err = p.serverProblems(ctx, v); err != nil {
 		return nil, err
 	}
 
-	out.Groups, err = p.groups(ctx, stats, out.By)
+	out.Groups, err = p.groupCards(ctx, stats, out.By)
 	return out, err
 }
 
@@ -149,17 +149,17 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 			names = append(names, o.MachineName)
 		}
 		slices.Sort(names)
-		groups = append(groups, failureGroup{first[0], someNames(names, len(all))})
+		groups = append(groups, failureGroup{first[0], abbreviateNames(names, len(all))})
 	}
 
 	return groups
 }
 
 func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.Problem, _ error) {
-	if p.Server == nil {
+	if p.ServerOverview == nil {
 		return nil, nil
 	}
-	doc, err := p.Server(ctx, v.by())
+	doc, err := p.ServerOverview(ctx, v.actor())
 	for _, kind := range alertkind.Kinds {
 		all = append(all, kind.FindProblems(&doc, p.Now())...)
 	}
@@ -178,7 +178,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder atten
 			continue
 		}
 		c := card{Title: alertkind.ByName(concern.Kind).Machines.Title, Link: "/machines?state=" + stateKey(concern.Kind), Count: concern.Count}
-		if c.Machines, err = p.read(ctx, store.Selection{}, concern.FirstMachines); err != nil {
+		if c.Machines, err = p.readMachines(ctx, store.Selection{}, concern.FirstMachines); err != nil {
 			return err
 		}
 		out.Attention = append(out.Attention, c)
@@ -199,20 +199,20 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 			continue
 		}
 
-		ids, err := p.Store.Behind(ctx, kind, s.Moved, cardRows+len(s.Run.Leave))
+		ids, err := p.Store.MachinesBehind(ctx, kind, s.HasTargetValue, cardRows+len(s.Run.Excluded))
 		if err != nil {
 			return nil, err
 		}
 
 		var sortKeys []wire.MachineSortKey
-		for _, id := range slices.DeleteFunc(ids, s.Left) {
+		for _, id := range slices.DeleteFunc(ids, s.IsExcluded) {
 			sortKeys = append(sortKeys, wire.MachineSortKey{ID: id})
 		}
 
 		if len(sortKeys) == 0 {
 			continue
 		}
-		if all[kind], err = p.read(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)]); err != nil {
+		if all[kind], err = p.readMachines(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)]); err != nil {
 			return nil, err
 		}
 	}
@@ -220,14 +220,14 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 	return all, nil
 }
 
-// groups returns one card per label value, up to maxGroups, and one more for all other machines.
-func (p *Pages) groups(ctx context.Context, stats store.MachineStats, key string) (cards []card, _ error) {
+// groupCards returns one card per label value, up to maxGroups, and one more for all other machines.
+func (p *Pages) groupCards(ctx context.Context, stats store.MachineStats, key string) (cards []card, _ error) {
 	add := func(title, selector string, count int) error {
 		labels, err := wire.ParseSelector(selector)
 		if err != nil || count == 0 {
 			return err
 		}
-		c, err := p.card(ctx, title, count, store.Selection{Labels: labels}, url.Values{"labels": {selector}})
+		c, err := p.buildCard(ctx, title, count, store.Selection{Labels: labels}, url.Values{"labels": {selector}})
 		cards = append(cards, c)
 		return err
 	}

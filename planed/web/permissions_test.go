@@ -120,7 +120,7 @@ func (s *site) visitAs(kind string) (b *browser, token, link string) {
 	login := store.Login{Fingerprint: key.Fingerprint, Key: key.Key, Session: secret.New("fs_").Digest(), At: now, ExpiresAt: now.Add(time.Hour)}
 	_, err := s.store.Login(s.t.Context(), login) // a new role ends the earlier session
 	must(s.t, err)
-	s.by[kind] = machine.By{Person: kind, Session: login.Session}
+	s.by[kind] = machine.Requester{Person: kind, Session: login.Session}
 	token = b.signIn(kind)
 	link = s.link(kind).Reveal()
 

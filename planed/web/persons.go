@@ -10,11 +10,11 @@ import (
 // them.
 type personList struct {
 	Persons []store.PersonInfo
-	Invited []store.Invited
+	Invited []store.PendingInvitation
 }
 
-// persons handles GET /persons.
-func (p *Pages) persons(r *http.Request, _ visitor) (any, error) {
+// personListData handles GET /persons.
+func (p *Pages) personListData(r *http.Request, _ visitor) (any, error) {
 	all, invited, err := p.Store.Persons(r.Context(), p.Now())
 	return personList{all, invited}, err
 }

@@ -23,8 +23,8 @@ type shownRelease struct {
 	All    int
 	Groups []standingGroup // one for each of the standings
 
-	latest *shownRing
-	good   []*shownRing // the latest first
+	latestRing *shownRing
+	goodRings  []*shownRing // the latest first
 }
 
 // shownRing is a version with its selection.
@@ -57,21 +57,21 @@ type releaseMachine struct {
 // newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, LatestOnTrial: !closed}, latest: newShownRing(r.Latest)}
-	shown.Scope = shown.latest.Scope
+	shown := &shownRelease{Release: releasestate.Release{Latest: *r.Latest.Release, LatestOnTrial: !closed}, latestRing: newShownRing(r.Latest)}
+	shown.Scope = shown.latestRing.Scope
 	var floor int64
 	for _, about := range r.Good {
 		if about.Release.Number < floor {
 			break
 		}
-		shown.good = append(shown.good, newShownRing(about))
+		shown.goodRings = append(shown.goodRings, newShownRing(about))
 		if about.Ring == nil || !about.Ring.KeepsEarlier {
 			floor = about.Release.Number
 		}
 	}
 
 	if len(r.Good) > 0 {
-		shown.Scope = shown.good[0].Scope
+		shown.Scope = shown.goodRings[0].Scope
 		shown.LastGood = r.Good[0].Release
 		shown.LatestOnTrial = !closed && shown.LastGood.Number < shown.Latest.Number
 	}
@@ -89,10 +89,10 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 	for _, scope := range about.Scopes() {
 		text := scopeOf(&wire.BatchAbout{Selector: scope.Selector, Names: scope.Names, All: scope.Selector == "" && len(scope.Names) == 0})
 		if len(scope.Except) > 0 {
-			text += " except " + someNames(scope.Except, len(scope.Except))
+			text += " except " + abbreviateNames(scope.Except, len(scope.Except))
 		}
 		words = append(words, text)
-		tests = append(tests, selectorOf(scope))
+		tests = append(tests, scopeMatcher(scope))
 	}
 
 	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selects: func(m *wire.Machine) bool {
@@ -102,16 +102,16 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 
 // Rings returns the good versions that machines should have, unless that is only the last one.
 func (r *shownRelease) Rings() []*shownRing {
-	rings := slices.DeleteFunc(slices.Clone(r.good), func(ring *shownRing) bool { return ring.Count == 0 && ring != r.good[0] })
+	rings := slices.DeleteFunc(slices.Clone(r.goodRings), func(ring *shownRing) bool { return ring.Count == 0 && ring != r.goodRings[0] })
 	if len(rings) < 2 {
 		return nil
 	}
 	return rings
 }
 
-// selectorOf returns the test for the machines of a scope. A selector that the plane cannot read selects none.
-func selectorOf(scope wire.ReleaseScope) func(*wire.Machine) bool {
-	named, excepted := nameTest(scope.Names), nameTest(scope.Except)
+// scopeMatcher returns the test for the machines of a scope. A selector that the plane cannot read selects none.
+func scopeMatcher(scope wire.ReleaseScope) func(*wire.Machine) bool {
+	named, excepted := nameMatcher(scope.Names), nameMatcher(scope.Except)
 	plain, sets, splitErr := wire.SplitSelector(scope.Selector)
 	terms, parseErr := wire.ParseSelector(plain)
 	return func(m *wire.Machine) bool {
@@ -124,8 +124,8 @@ func selectorOf(scope wire.ReleaseScope) func(*wire.Machine) bool {
 // maxPatterns limits the work that one list of names causes for each machine.
 const maxPatterns = 32
 
-// nameTest returns the test for a list of names, IDs and patterns.
-func nameTest(words []string) func(*wire.Machine) bool {
+// nameMatcher returns the test for a list of names, IDs and patterns.
+func nameMatcher(words []string) func(*wire.Machine) bool {
 	exact := map[string]bool{}
 	var patterns []string
 	for _, word := range words {
@@ -145,13 +145,13 @@ func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Relea
 		return versions, false
 	}
 
-	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
-		r.good[i].Count++
-		versions = releasestate.Release{Latest: r.good[i].ReleaseMark, LastGood: &r.good[i].ReleaseMark}
+	if i := slices.IndexFunc(r.goodRings, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
+		r.goodRings[i].Count++
+		versions = releasestate.Release{Latest: r.goodRings[i].ReleaseMark, LastGood: &r.goodRings[i].ReleaseMark}
 		belongs = true
 	}
 
-	if r.latest.selects(m) {
+	if r.latestRing.selects(m) {
 		versions.Latest, versions.LatestOnTrial = r.Latest, r.LatestOnTrial
 		belongs = belongs || r.LatestOnTrial || r.LastGood == nil
 	}
@@ -190,17 +190,17 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 // Bar returns the parts of the release's bar. The machines that are behind, ahead or frozen are the rest.
 func (r *shownRelease) Bar() []barPart {
 	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
-	return inSequence([]barPart{{Class: "succeeded", Len: count(releasestate.Current)}, {Class: "cancelled", Len: count(releasestate.Unhealthy)},
+	return stackBarParts([]barPart{{Class: "succeeded", Len: count(releasestate.Current)}, {Class: "cancelled", Len: count(releasestate.Unhealthy)},
 		{Class: "failed", Len: count(releasestate.Failed)}})
 }
 
 // releaseList is the data for the Releases page.
 type releaseList struct{ Releases []*shownRelease }
 
-// releases handles GET /releases.
-func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
+// releaseListData handles GET /releases.
+func (p *Pages) releaseListData(r *http.Request, v visitor) (any, error) {
 	now := p.Now()
-	found, err := p.Store.Releases(r.Context(), v.by(), now)
+	found, err := p.Store.Releases(r.Context(), v.actor(), now)
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +230,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 		for _, has := range m.Releases {
 			inUse[has.Name] = true
 		}
-		lacked := order.ViewLacked(orders[m.ID], &m, now, p.Store.Epoch().Opened)
+		lacked := order.ViewMissingVersionOrders(orders[m.ID], &m, now, p.Store.Epoch().OpenedAt)
 		for _, release := range out.Releases {
 			release.add(&m, lacked)
 		}

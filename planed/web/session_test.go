@@ -22,7 +22,7 @@ func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
 	})
 
 	must(t, err)
-	s.by["board"] = machine.By{Person: "board"}
+	s.by["board"] = machine.Requester{Person: "board"}
 	for user, want := range map[string]int{"mo": http.StatusOK, "board": http.StatusForbidden} {
 		b := s.browser()
 		b.signIn(user)
@@ -35,7 +35,7 @@ func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
 func TestBrowserSessionIsNoLoginSession(t *testing.T) { // R8
 	s := newSite(t)
 	now, cookie := s.clock.Now(), secret.New("fw_").Digest()
-	_, err := s.store.SpendLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(SessionLifetime))
+	_, err := s.store.RedeemLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(SessionLifetime))
 	must(t, err)
 
 	for name, session := range map[string]secret.Digest{"login": s.by["dana"].Session, "browser": cookie, "link": s.link("dana").Digest()} {

@@ -9,7 +9,7 @@ import (
 
 // A template names Go fields and methods, but would fail on a wrong name only when that branch is rendered.
 func TestTemplatesNameExistingFields(t *testing.T) {
-	pages := template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))
+	pages := template.Must(template.New("pages.html").Funcs(templateFuncs).ParseFS(files, "*.html"))
 	frame := template.Must(pages.Clone()) // without the views, whose data has no static type in a page
 
 	for name, data := range map[string]any{

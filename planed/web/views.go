@@ -18,8 +18,8 @@ const (
 	viewTimeout = 20 * time.Second
 )
 
-// functions are the helpers that templates can call.
-var functions = template.FuncMap{
+// templateFuncs are the helpers that templates can call.
+var templateFuncs = template.FuncMap{
 	"line":   printable.Line,
 	"fields": strings.Fields,
 	"join":   strings.Join,
@@ -45,28 +45,28 @@ var functions = template.FuncMap{
 	},
 }
 
-// refusal is an error whose message is shown on the page.
-type refusal struct {
+// pageError is an error whose message is shown on the page.
+type pageError struct {
 	status  int
 	message string
 }
 
-func (r *refusal) Error() string { return r.message }
+func (r *pageError) Error() string { return r.message }
 
-func badAddress(part string) error {
-	return &refusal{http.StatusBadRequest, "This page's URL does not contain a valid " + part + "."}
+func badURLError(part string) error {
+	return &pageError{http.StatusBadRequest, "This page's URL does not contain a valid " + part + "."}
 }
 
-// view returns the handler for a read-only page. The name serves as both the page title and the template name
+// viewHandler returns the handler for a read-only page. The name serves as both the page title and the template name
 // in views.html. The read function supplies the template's data, and may return data along with a *refusal.
-func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
-	return p.signedIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v visitor) {
+func (p *Pages) viewHandler(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
+	return p.requireSignIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)
 		defer cancel()
 
 		data, err := read(r.WithContext(ctx), v)
 		status, out := http.StatusOK, page{Title: name, Person: v.Person, Token: p.formToken(v), Bad: err != nil}
-		if refused, ok := errors.AsType[*refusal](err); ok {
+		if refused, ok := errors.AsType[*pageError](err); ok {
 			status, out.Message = refused.status, refused.message
 		} else if err != nil {
 			p.Log.Error("cannot read the store for a page", "page", name, "error", err.Error())
@@ -76,23 +76,23 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 		if data != nil {
 			out.View, out.Data = name, data
 		}
-		p.show(w, status, out)
+		p.render(w, status, out)
 	})
 }
 
-// nextPage returns the request's query string with key set to value.
-func nextPage(r *http.Request, key, value string) string {
+// nextPageQuery returns the request's query string with key set to value.
+func nextPageQuery(r *http.Request, key, value string) string {
 	q := r.URL.Query()
 	q.Set(key, value)
 	return "?" + q.Encode()
 }
 
-// before returns the query parameter that selects an older page, or 0.
-func before(r *http.Request) (uint64, error) {
+// beforeParam returns the query parameter that selects an older page, or 0.
+func beforeParam(r *http.Request) (uint64, error) {
 	text := r.FormValue("before")
 	n, err := strconv.ParseUint(text, 10, 63)
 	if err != nil && text != "" {
-		return 0, badAddress("position")
+		return 0, badURLError("position")
 	}
 	return n, nil
 }

@@ -45,10 +45,10 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
-			Presented: machine.Bearer(secret.FromString(name).Digest()),
-			Mark:      wire.CheckHeader{Instance: "i", Seq: 1},
-			Digest:    [16]byte{1},
-			At:        s.clock.Now(),
+			Presented:  machine.Bearer(secret.FromString(name).Digest()),
+			Header:     wire.CheckHeader{Instance: "i", Seq: 1},
+			BodyDigest: [16]byte{1},
+			At:         s.clock.Now(),
 		}})
 
 	must(s.t, err)
@@ -113,11 +113,11 @@ func TestOverviewBeginsWithProblems(t *testing.T) {
 		"env=prod 3 db-1 disk_floor web-1 ready web-2 ready env=shop 3", "Others 1 laptop ready")
 	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
 
-	_, err := s.store.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
-		if _, err := st.Adopt(rotation.Holding{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
+	_, err := s.store.UpdateRotation(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
+		if _, err := st.Adopt(rotation.VersionDigest{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
 			return nil, err
 		}
-		return st.Start(rotation.Begin{By: "person:dana"}, s.clock.Now())
+		return st.Start(rotation.StartRequest{By: "person:dana"}, s.clock.Now())
 	})
 
 	must(t, err)

@@ -62,22 +62,22 @@ type Store interface {
 	store.Web
 	store.Lists
 	Logout(ctx context.Context, session secret.Digest, now time.Time) error
-	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
-	Decide(ctx context.Context, d store.Decision) (store.Decided, error)
-	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
-	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
-	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
-	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
-	Releases(ctx context.Context, by machine.By, now time.Time) (store.Releases, error)
+	LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error)
+	Decide(ctx context.Context, d store.Decision) (store.DecisionResult, error)
+	Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) ([]*order.Order, uint64, error)
+	OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error
+	Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error)
+	Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error)
+	Releases(ctx context.Context, by machine.Requester, now time.Time) (store.Releases, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
 	Events(ctx context.Context, machines []string, since, now time.Time) (wire.Events, error)
 	RotationState(ctx context.Context, kind string) (rotation.State, error)
-	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
+	MachinesBehind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
-	Persons(ctx context.Context, now time.Time) ([]store.PersonInfo, []store.Invited, error)
+	Persons(ctx context.Context, now time.Time) ([]store.PersonInfo, []store.PendingInvitation, error)
 }
 
 // Config configures the pages.
@@ -92,17 +92,17 @@ type Config struct {
 	// If RequireTouch is set, the pages refuse approvals, because a page cannot ask for the touch of a security key.
 	// The person is told to run fleet approve instead.
 	RequireTouch bool
-	// Deciding applies the rate limit before each approval or denial. It returns how long the person must wait,
-	// or 0. If Deciding is nil, there is no limit.
-	Deciding func(session secret.Digest, who store.Principal) (wait time.Duration)
+	// DecisionDelay applies the rate limit before each approval or denial. It returns how long the person must wait,
+	// or 0. If DecisionDelay is nil, there is no limit.
+	DecisionDelay func(session secret.Digest, who store.Principal) (wait time.Duration)
 	// Key is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
 	Key *[32]byte
 	// Ready reports whether this replica is up to date. It can be nil.
 	Ready func() bool
 	// Expiry finds the certificates and tokens that expire soon. It can be nil.
 	Expiry *expirywarn.Watch
-	// Server returns the facts about the server itself. It can be nil.
-	Server func(context.Context, machine.By) (wire.Overview, error)
+	// ServerOverview returns the facts about the server itself. It can be nil.
+	ServerOverview func(context.Context, machine.Requester) (wire.Overview, error)
 }
 
 // SessionLifetime is how long a browser session lasts.
@@ -111,7 +111,7 @@ const SessionLifetime = time.Hour
 const (
 	cookieSession = "__Host-fleet"
 	cookieForm    = "__Host-fleet-form" // form tokens are bound to this cookie before a person has signed in
-	maxAtOnce     = 64                  // limit on concurrent requests of all signed-in persons together
+	maxConcurrent = 64                  // limit on concurrent requests of all signed-in persons together
 	maxPerPerson  = 16
 
 	pathLook    = "/approve/look"
@@ -123,18 +123,18 @@ const (
 // Pages are the web pages.
 type Pages struct {
 	Config
-	key   [32]byte // HMAC key for the form tokens
-	pages *template.Template
-	style []byte
+	key       [32]byte // HMAC key for the form tokens
+	templates *template.Template
+	style     []byte
 
-	mu      sync.Mutex
-	running map[string]int // requests in progress, by person
-	all     int            // their sum
+	mu              sync.Mutex
+	runningByPerson map[string]int // requests in progress, by person
+	runningTotal    int            // their sum
 }
 
 // New returns the pages.
 func New(c Config) *Pages {
-	p := &Pages{Config: c, running: map[string]int{}, pages: template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))}
+	p := &Pages{Config: c, runningByPerson: map[string]int{}, templates: template.Must(template.New("pages.html").Funcs(templateFuncs).ParseFS(files, "*.html"))}
 	if rand.Read(p.key[:]); c.Key != nil {
 		p.key = *c.Key
 	}
@@ -150,37 +150,37 @@ func New(c Config) *Pages {
 // limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET " + wire.PathApprovePage:   p.bound(p.signedIn(http.StatusOK, p.start)),
-		"POST " + pathLook:              p.bound(p.form(p.look)),
-		"POST " + pathDecide:            p.bound(p.form(p.decide)),
-		"GET " + wire.PathSignInPage:    p.bound(p.offer),
-		"POST " + wire.PathSignInPage:   p.bound(p.signIn),
-		"POST " + pathSignOut:           p.bound(p.form(p.signOut)),
-		"GET /{$}":                      p.bound(p.view("Overview", p.overview)),
-		"GET /machines":                 p.bound(p.view("Machines", p.machines)),
-		"GET /machines/{id}":            p.bound(p.view("Machine", p.machine)),
-		"GET /orders":                   p.bound(p.view("Orders", p.orders)),
-		"GET /batches":                  p.bound(p.view("Batches", p.batches)),
-		"GET /batches/{submitter}/{id}": p.bound(p.view("Batch", p.batch)),
-		"GET /releases":                 p.bound(p.view("Releases", p.releases)),
-		"GET /audit":                    p.bound(p.view("Audit", p.audit)),
-		"GET /persons":                  p.bound(p.view("Users", p.persons)),
-		"GET " + pathStyle: p.bound(func(w http.ResponseWriter, _ *http.Request) {
+		"GET " + wire.PathApprovePage:   p.withHeaders(p.requireSignIn(http.StatusOK, p.showCodeForm)),
+		"POST " + pathLook:              p.withHeaders(p.formHandler(p.handleLook)),
+		"POST " + pathDecide:            p.withHeaders(p.formHandler(p.handleDecide)),
+		"GET " + wire.PathSignInPage:    p.withHeaders(p.showSignInButton),
+		"POST " + wire.PathSignInPage:   p.withHeaders(p.signIn),
+		"POST " + pathSignOut:           p.withHeaders(p.formHandler(p.signOut)),
+		"GET /{$}":                      p.withHeaders(p.viewHandler("Overview", p.overviewData)),
+		"GET /machines":                 p.withHeaders(p.viewHandler("Machines", p.machineListData)),
+		"GET /machines/{id}":            p.withHeaders(p.viewHandler("Machine", p.machineData)),
+		"GET /orders":                   p.withHeaders(p.viewHandler("Orders", p.orderListData)),
+		"GET /batches":                  p.withHeaders(p.viewHandler("Batches", p.batchListData)),
+		"GET /batches/{submitter}/{id}": p.withHeaders(p.viewHandler("Batch", p.batchData)),
+		"GET /releases":                 p.withHeaders(p.viewHandler("Releases", p.releaseListData)),
+		"GET /audit":                    p.withHeaders(p.viewHandler("Audit", p.auditData)),
+		"GET /persons":                  p.withHeaders(p.viewHandler("Users", p.personListData)),
+		"GET " + pathStyle: p.withHeaders(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
 			w.Write(p.style)
 		}),
 	}
 }
 
-// policy is the content security policy. It allows the stylesheet and forms that
+// contentSecurityPolicy is the content security policy. It allows the stylesheet and forms that
 // are sent to this plane, and nothing else.
-const policy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+const contentSecurityPolicy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// bound wraps f to set the common response headers.
-func (p *Pages) bound(f http.HandlerFunc) http.Handler {
+// withHeaders wraps f to set the common response headers.
+func (p *Pages) withHeaders(f http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Content-Security-Policy", policy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("X-Frame-Options", "DENY")
 		h.Set("X-Content-Type-Options", "nosniff")
 
@@ -190,7 +190,7 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
 		if p.Ready != nil && !p.Ready() {
-			p.unavailable(w)
+			p.showUnavailable(w)
 			return
 		}
 
@@ -218,9 +218,9 @@ type page struct {
 	Data         any
 }
 
-func (p *Pages) show(w http.ResponseWriter, status int, v page) {
+func (p *Pages) render(w http.ResponseWriter, status int, v page) {
 	var b strings.Builder
-	if err := p.pages.Execute(&b, v); err != nil {
+	if err := p.templates.Execute(&b, v); err != nil {
 		p.Log.Error("cannot render a page", "error", err.Error())
 		http.Error(w, "the plane cannot show this page", http.StatusInternalServerError)
 		return
@@ -241,7 +241,7 @@ type visitor struct {
 	session secret.Digest
 }
 
-func (v visitor) by() machine.By {
+func (v visitor) actor() machine.Requester {
 	return v.AsReader(v.session) // a limited person gets no page that changes anything
 }
 
@@ -252,89 +252,89 @@ func (v visitor) mayOpen(path string) bool {
 	return v.Role != wire.RoleLimited || showsStates || path == pathSignOut
 }
 
-// visitor returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given
+// authenticate returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given
 // status.
-func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (visitor, bool) {
+func (p *Pages) authenticate(w http.ResponseWriter, r *http.Request, status int) (visitor, bool) {
 	c, err := r.Cookie(cookieSession)
 	if err != nil || c.Value == "" {
-		p.signedOut(w, status)
+		p.showSignedOut(w, status)
 		return visitor{}, false
 	}
 
 	d := secret.FromString(c.Value).Digest()
-	who, err := p.Store.Browser(r.Context(), d, p.Now())
+	who, err := p.Store.BrowserPrincipal(r.Context(), d, p.Now())
 	if errors.Is(err, store.ErrNotFound) {
-		p.signedOut(w, status)
+		p.showSignedOut(w, status)
 	} else if err != nil {
-		p.unavailable(w)
+		p.showUnavailable(w)
 	}
 
 	return visitor{who, d}, err == nil
 }
 
-// signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
-// status. signedIn also limits concurrent requests, because a long page stays in memory until the browser has read
+// requireSignIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
+// status. requireSignIn also limits concurrent requests, because a long page stays in memory until the browser has read
 // it. Only requests from signed-in persons count toward the limit, so unauthenticated clients cannot exhaust it. A smaller limit
 // per person keeps any one person from exhausting it.
-func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
+func (p *Pages) requireSignIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v, ok := p.visitor(w, r, status)
+		v, ok := p.authenticate(w, r, status)
 		if !ok {
 			return
 		}
 
 		if !v.mayOpen(r.URL.Path) {
-			p.show(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
+			p.render(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
 				Message: "Your key is limited. It can open only the pages for machines, releases and batches."})
 			return
 		}
 
-		if !p.enter(v.Person) {
-			p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
+		if !p.acquireSlot(v.Person) {
+			p.render(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
 			return
 		}
-		defer p.leave(v.Person)
+		defer p.releaseSlot(v.Person)
 		f(w, r, v)
 	}
 }
 
-func (p *Pages) enter(person string) bool {
+func (p *Pages) acquireSlot(person string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.running[person] == maxPerPerson || p.all == maxAtOnce {
+	if p.runningByPerson[person] == maxPerPerson || p.runningTotal == maxConcurrent {
 		return false
 	}
-	p.running[person]++
-	p.all++
+	p.runningByPerson[person]++
+	p.runningTotal++
 	return true
 }
 
-func (p *Pages) leave(person string) {
+func (p *Pages) releaseSlot(person string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.running[person]--; p.running[person] == 0 {
-		delete(p.running, person)
+	if p.runningByPerson[person]--; p.runningByPerson[person] == 0 {
+		delete(p.runningByPerson, person)
 	}
-	p.all--
+	p.runningTotal--
 }
 
-func (p *Pages) unavailable(w http.ResponseWriter) {
-	p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is temporarily unavailable. Try again later."})
+func (p *Pages) showUnavailable(w http.ResponseWriter) {
+	p.render(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is temporarily unavailable. Try again later."})
 }
 
-// token derives a form token from a cookie value.
-func (p *Pages) token(kind string, value []byte) string {
+// deriveToken derives a form token from a cookie value.
+func (p *Pages) deriveToken(kind string, value []byte) string {
 	h := hmac.New(sha256.New, p.key[:])
 	h.Write([]byte(kind))
 	h.Write(value)
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-func (p *Pages) formToken(v visitor) string { return p.token("session", v.session[:]) }
+func (p *Pages) formToken(v visitor) string { return p.deriveToken("session", v.session[:]) }
 
-// ours reports whether a form comes from our own pages. It must have the right
+// isOwnForm reports whether a form comes from our own pages. It must have the right
 // token and, if the browser reports an origin, the right origin.
-func (p *Pages) ours(r *http.Request, want string) bool {
+func (p *Pages) isOwnForm(r *http.Request, want string) bool {
 	if o := r.Header.Get("Origin"); o != "" && o != p.URL && (p.URLs == nil || !slices.Contains(p.URLs(), o)) {
 		return false
 	}
@@ -344,12 +344,12 @@ func (p *Pages) ours(r *http.Request, want string) bool {
 	return hmac.Equal([]byte(r.PostFormValue("token")), []byte(want))
 }
 
-// form wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
+// formHandler wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
 // from this site.
-func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
-	return p.signedIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v visitor) {
+func (p *Pages) formHandler(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
+	return p.requireSignIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		if err := r.ParseForm(); err != nil {
-			p.show(w, http.StatusBadRequest, page{
+			p.render(w, http.StatusBadRequest, page{
 				Title:   "Approve a machine",
 				Bad:     true,
 				Person:  v.Person,
@@ -360,9 +360,9 @@ func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.H
 			return
 		}
 
-		if !p.ours(r, p.formToken(v)) {
+		if !p.isOwnForm(r, p.formToken(v)) {
 			p.Log.Warn("refused a form from another site", "person", v.Person)
-			p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code",
+			p.render(w, http.StatusForbidden, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code",
 				Message: "This form has expired or came from another site. Nothing was changed."})
 			return
 		}
@@ -370,12 +370,12 @@ func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.H
 	})
 }
 
-func (p *Pages) signedOut(w http.ResponseWriter, status int) {
-	p.show(w, status, page{Title: "Sign in", Form: "how"})
+func (p *Pages) showSignedOut(w http.ResponseWriter, status int) {
+	p.render(w, status, page{Title: "Sign in", Form: "how"})
 }
 
-// offer handles GET /web/sign-in. It shows the sign-in button without using up the one-time link.
-func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
+// showSignInButton handles GET /web/sign-in. It shows the sign-in button without using up the one-time link.
+func (p *Pages) showSignInButton(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
 	owner, err := p.Store.LinkOwner(r.Context(), secret.FromString(link).Digest(), p.Now())
 	if err != nil {
@@ -385,20 +385,20 @@ func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	var raw [32]byte
 	rand.Read(raw[:])
 	value := base64.RawURLEncoding.EncodeToString(raw[:])
-	p.setCookie(w, cookieForm, value, linkForm)
-	p.show(w, http.StatusOK, page{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.token("sign-in", []byte(value))})
+	p.setCookie(w, cookieForm, value, signInFormLifetime)
+	p.render(w, http.StatusOK, page{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.deriveToken("sign-in", []byte(value))})
 }
 
-// linkForm is how long the button on the sign-in page works.
-const linkForm = 5 * time.Minute
+// signInFormLifetime is how long the button on the sign-in page works.
+const signInFormLifetime = 5 * time.Minute
 
 func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 	if !errors.Is(err, store.ErrNotFound) {
 		p.Log.Error("cannot sign in", "error", err.Error())
-		p.unavailable(w)
+		p.showUnavailable(w)
 		return
 	}
-	p.show(w, http.StatusNotFound, page{
+	p.render(w, http.StatusNotFound, page{
 		Title:   "Sign in",
 		Form:    "how",
 		Bad:     true,
@@ -409,8 +409,8 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 // signIn handles POST /web/sign-in.
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	c, err := r.Cookie(cookieForm)
-	if err != nil || r.ParseForm() != nil || !p.ours(r, p.token("sign-in", []byte(c.Value))) {
-		p.show(w, http.StatusForbidden, page{
+	if err != nil || r.ParseForm() != nil || !p.isOwnForm(r, p.deriveToken("sign-in", []byte(c.Value))) {
+		p.render(w, http.StatusForbidden, page{
 			Title:   "Sign in",
 			Form:    "how",
 			Bad:     true,
@@ -427,7 +427,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	who, err := p.Store.SpendLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
+	who, err := p.Store.RedeemLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
 	if err != nil {
 		p.refuseLink(w, err)
 		return
@@ -442,11 +442,11 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 // signOut handles POST /web/sign-out.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v visitor) {
 	if err := p.Store.Logout(r.Context(), v.session, p.Now()); err != nil && !errors.Is(err, store.ErrNotFound) {
-		p.refused(w, v, err)
+		p.showCodeError(w, v, err)
 		return
 	}
 	p.setCookie(w, cookieSession, "", 0)
-	p.show(w, http.StatusOK, page{Title: "Signed out", Form: "how", Message: "You are signed out."})
+	p.render(w, http.StatusOK, page{Title: "Signed out", Form: "how", Message: "You are signed out."})
 }
 
 // setCookie sets a cookie that browsers send only to this host, and never with cross-site requests. If "lifetime" is

@@ -33,7 +33,7 @@ type site struct {
 	store *bolt.Store
 	pages *Pages
 	srv   *httptest.Server
-	by    map[string]machine.By
+	by    map[string]machine.Requester
 }
 
 func must(t testing.TB, err error) {
@@ -45,7 +45,7 @@ func must(t testing.TB, err error) {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	s := &site{t: t, clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)), by: map[string]machine.By{}}
+	s := &site{t: t, clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)), by: map[string]machine.Requester{}}
 	var err error
 	s.store, err = bolt.Open(filepath.Join(t.TempDir(), "db"), bolt.Options{Create: true, Now: s.clock.Now})
 	must(t, err)
@@ -72,7 +72,7 @@ func newSite(t *testing.T) *site {
 		})
 
 		must(t, err)
-		s.by[p] = machine.By{Actor: "person:" + p, Person: p, Owner: true, Session: sess.Digest()}
+		s.by[p] = machine.Requester{Actor: "person:" + p, Person: p, IsOwner: true, Session: sess.Digest()}
 	}
 
 	mux := http.NewServeMux()
@@ -147,7 +147,7 @@ func (a answer) token(t *testing.T) string {
 func (s *site) link(person string) secret.Text {
 	s.t.Helper()
 	l := secret.New("fl_")
-	must(s.t, s.store.MakeLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.clock.Now(), s.clock.Now().Add(2*time.Minute)))
+	must(s.t, s.store.CreateLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.clock.Now(), s.clock.Now().Add(2*time.Minute)))
 	return l
 }
 
@@ -166,13 +166,13 @@ func (b *browser) signIn(person string) string {
 func (s *site) waiting(report wire.EnrollReport) string {
 	s.t.Helper()
 	code := enroll.NewCode()
-	d, _, _ := enroll.Digest(code)
+	d, _, _ := enroll.DigestCode(code)
 
 	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{
 		Installation: secret.New("").Digest(),
 		Credential:   secret.New("fm_").Digest(),
 		Poll:         secret.New("fp_").Digest(),
-		Report:       enroll.Report(report),
+		Report:       enroll.SanitizeReport(report),
 		At:           s.clock.Now(),
 		ExpiresAt:    s.clock.Now().Add(enroll.RequestLifetime),
 	}))
@@ -408,7 +408,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	// The API does not accept links or browser sessions, and the pages do not
 	// accept login sessions or links as browser sessions.
 	for _, d := range []secret.Digest{s.by["dana"].Session, secret.FromString(s.link("dana").Reveal()).Digest()} {
-		if _, err := s.store.Browser(t.Context(), d, s.clock.Now()); err == nil {
+		if _, err := s.store.BrowserPrincipal(t.Context(), d, s.clock.Now()); err == nil {
 			t.Error("a program's session or a link opens the pages")
 		}
 	}
@@ -495,7 +495,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 
 	for name, a := range answers {
 		for k, want := range map[string]string{
-			"Content-Security-Policy": policy, "X-Frame-Options": "DENY", "X-Content-Type-Options": "nosniff",
+			"Content-Security-Policy": contentSecurityPolicy, "X-Frame-Options": "DENY", "X-Content-Type-Options": "nosniff",
 			"Referrer-Policy": "same-origin", "Cache-Control": "no-store", "Cross-Origin-Opener-Policy": "same-origin",
 		} {
 			if got := a.Header.Get(k); got != want {
@@ -528,8 +528,8 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 		}
 	}
 
-	if strings.Contains(policy, "unsafe") || strings.Contains(policy, "script") {
-		t.Errorf(`got policy %q, want text without "unsafe" and without "script"`, policy)
+	if strings.Contains(contentSecurityPolicy, "unsafe") || strings.Contains(contentSecurityPolicy, "script") {
+		t.Errorf(`got policy %q, want text without "unsafe" and without "script"`, contentSecurityPolicy)
 	}
 }
 
@@ -562,12 +562,12 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 	for i := 5; ; i++ {
 		a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {enroll.NewCode()}})
 		if a.StatusCode == http.StatusTooManyRequests {
-			if i != enroll.MaxWrong || a.Header.Get("Retry-After") == "" {
+			if i != enroll.MaxWrongCodes || a.Header.Get("Retry-After") == "" {
 				t.Errorf("limited after %d codes", i)
 			}
 			break
 		}
-		if i > enroll.MaxWrong {
+		if i > enroll.MaxWrongCodes {
 			t.Fatal("codes are not limited")
 		}
 	}
@@ -601,7 +601,7 @@ func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 func TestDecisionsOfBrowserSessionAreLimited(t *testing.T) {
 	s := newSite(t)
 	var asked string
-	s.pages.Deciding = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
+	s.pages.DecisionDelay = func(_ secret.Digest, who store.Principal) time.Duration { asked = who.Person; return time.Second }
 	b := s.browser()
 	token, code := b.signIn("dana"), s.waiting(box)
 	a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}})
@@ -632,7 +632,7 @@ func TestSlowReadersKeepNobodyElseOut(t *testing.T) {
 
 	writes := make(chan struct{})
 	for _, cookies := range [][]*http.Cookie{nil, mo.jar.Cookies(at)} {
-		for range maxAtOnce {
+		for range maxConcurrent {
 			r := httptest.NewRequest("GET", "/machines", nil)
 			for _, c := range cookies {
 				r.AddCookie(c)

@@ -20,7 +20,7 @@ func nameOf(i int) string { return fmt.Sprintf("node-%07d", i) }
 // fill adds n machines that have each sent one check-in. It writes the database keys in ascending order, which is much
 // quicker. The machine names are in random order.
 func fill(path string, n int) (err error) {
-	st, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true})
+	st, err := bolt.Open(path, bolt.Options{Offline: true, SkipLoad: true})
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func fill(path string, n int) (err error) {
 // index. One machine in 1,000 is blocked.
 func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	key, at := secret.New("fm_").Digest(), time.Now().Add(-time.Hour)
-	r, events := machine.New(id, machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Credential: key,
+	r, events := machine.New(id, machine.Admission{By: machine.Requester{Actor: "person:dana", Person: "dana"}, Credential: key,
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
 
 	body := &wire.CheckBody{
@@ -73,10 +73,10 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	}
 
 	outcome := r.RecordCheckIn(machine.CheckIn{
-		Presented: machine.Bearer(key),
-		Mark:      wire.CheckHeader{Instance: "bench", Seq: 1},
-		Digest:    machine.DigestBody(nil),
-		At:        at,
+		Presented:  machine.Bearer(key),
+		Header:     wire.CheckHeader{Instance: "bench", Seq: 1},
+		BodyDigest: machine.DigestBody(nil),
+		At:         at,
 	}, body)
 
 	return r, append(events, outcome.Events...)

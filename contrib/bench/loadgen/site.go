@@ -35,7 +35,7 @@ func (s *site) open(ctx context.Context, o options, slow bool) (err error) {
 	}
 
 	flags := []string{"--check-interval", o.interval.String(), "--check-rate", strconv.Itoa(o.rate)}
-	if o.interval < machine.Floor {
+	if o.interval < machine.IntervalFloor {
 		flags = append(flags, "--test-floor", (o.interval / 3).Truncate(time.Millisecond).String())
 	}
 

@@ -10,8 +10,8 @@ import (
 )
 
 // writeLeaf writes the plane's certificate and key to files for the no-op handler.
-func writeLeaf(dir string, authority *ca.Server) (cert, key string, err error) {
-	c, err := authority.Certificate()
+func writeLeaf(dir string, authority *ca.Authority) (cert, key string, err error) {
+	c, err := authority.ServerCertificate()
 	if err != nil {
 		return "", "", err
 	}

@@ -280,7 +280,7 @@ func startNoop(dir, plane string) (*target, error) {
 		return nil, err
 	}
 
-	authority, err := datadir.Authority(plane, p)
+	authority, err := datadir.LoadAuthority(plane, p)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-var dana = machine.By{Actor: "person:dana", Person: "dana"}
+var dana = machine.Requester{Actor: "person:dana", Person: "dana"}
 
 // admit adds n machines to a store before the plane opens it. With orders, one order waits for each.
 func admit(path string, n int, orders bool) ([]credential, error) {

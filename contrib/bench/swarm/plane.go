@@ -118,7 +118,7 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 		wg.Go(func() {
 			for i := range next {
 				s := secret.New("fm_")
-				a, err := st.Admit(ctx, machine.Admission{By: machine.By{Actor: "person:" + person, Person: person, Owner: true},
+				a, err := st.Admit(ctx, machine.Admission{By: machine.Requester{Actor: "person:" + person, Person: person, IsOwner: true},
 					Installation: secret.New("").Digest(), Credential: s.Digest(), Name: fmt.Sprintf("box-%d", i)}, now)
 				if err != nil {
 					errs[w] = err

@@ -89,7 +89,7 @@ type rotating struct {
 }
 
 func newRotating(r *rapid.T, w *world, kind string, refusals ...error) *rotating {
-	return &rotating{w, r, kind, append(refusals, rotation.ErrNone, rotation.ErrNarrowing), map[string]bool{}}
+	return &rotating{w, r, kind, append(refusals, rotation.ErrNotRunning, rotation.ErrNarrowing), map[string]bool{}}
 }
 
 func (g *rotating) must(err error) {
@@ -109,7 +109,7 @@ func (g *rotating) state() rotation.State {
 // steer applies a person's action to the rotation.
 func (g *rotating) steer(f func(*rotation.State) ([]audit.Event, error)) {
 	g.r.Helper()
-	_, err := g.plane.store.Steer(context.Background(), g.kind, secret.Digest{}, f)
+	_, err := g.plane.store.UpdateRotation(context.Background(), g.kind, secret.Digest{}, f)
 	if !slices.ContainsFunc(g.refusals, func(refused error) bool { return errors.Is(err, refused) }) && !errors.As(err, new(*rotation.VersionError)) {
 		g.must(err)
 	}
@@ -117,7 +117,7 @@ func (g *rotating) steer(f func(*rotation.State) ([]audit.Event, error)) {
 
 // g.pass lets the rotation engine do one pass. If the engine dies, g.pass restarts the plane.
 func (g *rotating) pass() {
-	g.plane.engine.Pass(context.Background())
+	g.plane.engine.RunPass(context.Background())
 	if g.plane.mortal.is {
 		g.must(g.plane.kill())
 	}
@@ -148,7 +148,7 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 			b := g.some(r)
 			g.left[b.id] = true
 			g.steer(func(s *rotation.State) ([]audit.Event, error) {
-				return s.Leave("person:dana", []string{b.id}, time.Now())
+				return s.Exclude("person:dana", []string{b.id}, time.Now())
 			})
 		},
 		"plane killed": func(*rapid.T) { g.must(g.plane.kill()) },

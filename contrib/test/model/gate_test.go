@@ -51,11 +51,11 @@ type dyingStore struct {
 	m *mortal
 }
 
-func (s dyingStore) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
+func (s dyingStore) UpdateRotation(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
 	if s.m.dies() {
 		return rotation.State{}, errDead
 	}
-	st, err := s.Store.Steer(ctx, kind, session, f)
+	st, err := s.Store.UpdateRotation(ctx, kind, session, f)
 	if s.m.dies() {
 		return rotation.State{}, errDead
 	}
@@ -70,26 +70,26 @@ type dyingGate struct {
 	file string
 }
 
-func (g dyingGate) Make(version int64) (rotation.Holding, error) {
+func (g dyingGate) PrepareVersion(version int64) (rotation.VersionDigest, error) {
 	if g.m.dies() {
-		return rotation.Holding{}, errDead
+		return rotation.VersionDigest{}, errDead
 	}
-	h, err := g.SharedSetting.Make(version)
+	h, err := g.SharedSetting.PrepareVersion(version)
 	if g.m.dies() {
-		return rotation.Holding{}, errDead
+		return rotation.VersionDigest{}, errDead
 	}
 	return h, err
 }
 
-func (g dyingGate) Prove(ctx context.Context, retired int64) error {
-	err := g.SharedSetting.Prove(ctx, retired)
+func (g dyingGate) VerifyRefused(ctx context.Context, retired int64) error {
+	err := g.SharedSetting.VerifyRefused(ctx, retired)
 	if g.m.dies() {
 		return errDead
 	}
 	return err
 }
 
-func (g dyingGate) Erase(keep int64) error {
+func (g dyingGate) EraseAllExcept(keep int64) error {
 	if g.m.dies() {
 		return errDead
 	}
@@ -101,7 +101,7 @@ func (g dyingGate) Erase(keep int64) error {
 		return errDead
 	}
 
-	err := g.SharedSetting.Erase(keep)
+	err := g.SharedSetting.EraseAllExcept(keep)
 	if g.m.dies() {
 		return errDead
 	}
@@ -115,18 +115,18 @@ var gatePolicy = machine.Policy{Interval: 30 * time.Second}
 func (p *plane) openGate() error {
 	p.mortal = mortal{}
 	p.gate = gatetoken.New(p.gateFile, "")
-	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
+	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
 		Log: hclog.NewNullLogger(), Now: time.Now,
 		Material: dyingGate{gatetoken.SharedSetting{
 			Gate:  p.gate,
 			Store: p.store,
 			Pool:  gatetoken.FilePool(p.gateFile + ".pool"),
 			Log:   hclog.NewNullLogger(),
-			Present: func(ctx context.Context, v string) (bool, error) {
+			SelfTest: func(ctx context.Context, v string) (bool, error) {
 				p.mu.Lock()
 				h := p.handler
 				p.mu.Unlock()
-				return api.Present(ctx, h, v, "")
+				return api.SelfTestGate(ctx, h, v, "")
 			},
 		}, &p.mortal, p.gateFile}}
 
@@ -140,7 +140,7 @@ func (n *network) countRefused(m message, status int) {
 	if m.path != wire.PathCheckIn || status != http.StatusUnauthorized {
 		return
 	}
-	if _, ok := n.plane.gate.Judge(m.header.Get(wire.HeaderGate)); ok {
+	if _, ok := n.plane.gate.Verify(m.header.Get(wire.HeaderGate)); ok {
 		return
 	}
 
@@ -167,7 +167,7 @@ func (p *plane) admits(d *disk) bool {
 	for _, name := range []string{credential.GateFile, credential.GateFile + ".next"} {
 		if f := d.now[name]; f != nil {
 			if v, err := wire.ParseGate(f.data); err == nil {
-				if _, ok := p.gate.Judge(v.Value); ok {
+				if _, ok := p.gate.Verify(v.Value); ok {
 					return true
 				}
 			}
@@ -236,7 +236,7 @@ func (g *gateRun) holds() {
 }
 
 func runGate(r *rapid.T, w *world) {
-	g := &gateRun{newRotating(r, w, wire.MaterialGate, rotation.ErrDrill, rotation.ErrRotation), map[int64]string{}}
+	g := &gateRun{newRotating(r, w, wire.MaterialGate, rotation.ErrDrillRunning, rotation.ErrRunning), map[int64]string{}}
 	for _, b := range w.boxes {
 		g.must(w.install(b, 0))
 		w.net.disks[b.id] = b.disk
@@ -245,7 +245,7 @@ func runGate(r *rapid.T, w *world) {
 
 	start := func(by string, drill bool) {
 		g.steer(func(s *rotation.State) ([]audit.Event, error) {
-			return s.Start(rotation.Begin{By: by, Drill: drill, Duration: 5 * time.Minute}, time.Now())
+			return s.Start(rotation.StartRequest{By: by, Drill: drill, Duration: 5 * time.Minute}, time.Now())
 		})
 	}
 
@@ -269,8 +269,8 @@ func (g *gateRun) healAndConverge() {
 	for _, b := range w.boxes {
 		st := b.agents[0].store.Status()
 		row := w.row(b.id)
-		if st.GateVersion != s.Version || st.WriteProblem != "" || row.Gate != s.Version || time.Since(row.LastCheckIn) > time.Minute {
-			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.GateVersion, row.Gate, s.Version, st)
+		if st.GateVersion != s.Version || st.WriteProblem != "" || row.GateVersion != s.Version || time.Since(row.LastCheckIn) > time.Minute {
+			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.GateVersion, row.GateVersion, s.Version, st)
 		}
 		if left := files(b.disk); slices.Contains(left, "gate.next") {
 			g.r.Fatalf("%s still has the files of two gate tokens: %v", b.id, left)
@@ -278,7 +278,7 @@ func (g *gateRun) healAndConverge() {
 	}
 
 	for v, value := range g.values {
-		if _, ok := w.plane.gate.Judge(value); ok != (v == s.Version) {
+		if _, ok := w.plane.gate.Verify(value); ok != (v == s.Version) {
 			g.r.Fatalf("gate token version %d: accepted is %v, and the plane's version is %d", v, ok, s.Version)
 		}
 	}

@@ -247,7 +247,7 @@ func healAndConverge(r *rapid.T, w *world) {
 	generations := map[string]int64{}
 	for _, b := range w.boxes {
 		row := w.row(b.id)
-		if row == nil || !row.Credential.Proven {
+		if row == nil || !row.Credential.EverAccepted {
 			continue
 		}
 
@@ -256,7 +256,7 @@ func healAndConverge(r *rapid.T, w *world) {
 		switch {
 		case st.State != wire.CredentialOK || st.WriteProblem != "" || st.Machine != b.id || st.Generation != row.Credential.Generation:
 			r.Fatalf("%s does not reconnect: %+v, the plane has generation %d", b.id, st, row.Credential.Generation)
-		case !row.Asked.Rotate.IsZero() || !row.Credential.Next.IsZero() || row.Credential.Generation < 2:
+		case !row.Pending.Rotate.IsZero() || !row.Credential.Next.IsZero() || row.Credential.Generation < 2:
 			r.Fatalf("%s does not finish its rotation: %+v", b.id, row)
 		case time.Since(row.LastCheckIn) > time.Minute:
 			r.Fatalf("%s sends no checks", b.id)

@@ -55,26 +55,26 @@ type dyingURL struct {
 	m *mortal
 }
 
-func (d dyingURL) Make(version int64) (rotation.Holding, error) {
+func (d dyingURL) PrepareVersion(version int64) (rotation.VersionDigest, error) {
 	if d.m.dies() {
-		return rotation.Holding{}, errDead
+		return rotation.VersionDigest{}, errDead
 	}
-	return d.URL.Make(version)
+	return d.URL.PrepareVersion(version)
 }
 
-func (d dyingURL) Prove(ctx context.Context, retired int64) error {
-	err := d.URL.Prove(ctx, retired)
+func (d dyingURL) VerifyRefused(ctx context.Context, retired int64) error {
+	err := d.URL.VerifyRefused(ctx, retired)
 	if d.m.dies() {
 		return errDead
 	}
 	return err
 }
 
-func (d dyingURL) Erase(keep int64) error {
+func (d dyingURL) EraseAllExcept(keep int64) error {
 	if d.m.dies() {
 		return errDead
 	}
-	err := d.URL.Erase(keep)
+	err := d.URL.EraseAllExcept(keep)
 	if d.m.dies() {
 		return errDead
 	}
@@ -90,14 +90,14 @@ func (p *plane) openURL() error {
 	}
 
 	p.urlSetting = signedconfig.NewURL(p.dir, file, p.store)
-	p.urlSetting.Present = func(ctx context.Context, host string) (bool, error) {
+	p.urlSetting.ProbeHost = func(ctx context.Context, host string) (bool, error) {
 		p.mu.Lock()
 		h := p.handler
 		p.mu.Unlock()
-		return api.Present(ctx, h, "", host)
+		return api.SelfTestGate(ctx, h, "", host)
 	}
 
-	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
+	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, ReplicaID: "plane", QuietPeriod: gatePolicy.RotationQuietPeriod,
 		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingURL{p.urlSetting, &p.mortal}}
 	p.engine.Init()
 	return p.engine.Reload(context.Background())
@@ -143,27 +143,27 @@ type moveRun struct {
 }
 
 // sign returns a statement, signed by dana, that names the plane's URL and the version of the URL.
-func (g *moveRun) sign(version int64, url string) *rotation.Signing {
+func (g *moveRun) sign(version int64, url string) *rotation.SignedValue {
 	g.r.Helper()
-	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.urlSetting.Own(), URL: url,
+	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.urlSetting.All(), URL: url,
 		SignedAt: wire.HashedTime{Time: time.Now()}})
 	g.must(err)
 	sig, err := artifact.Sign(b, dana, wire.NamespaceMaterial)
 	g.must(err)
-	_, s, err := signedconfig.Read(wire.MaterialURL, rotation.Signed{Statement: string(b), Signature: string(sig)})
+	_, s, err := signedconfig.ParseStatement(wire.MaterialURL, rotation.SignedStatement{Statement: string(b), Signature: string(sig)})
 	g.must(err)
 	return &s
 }
 
 // g.before returns the URL that the plane had before the rotation and has again after an abort.
 func (g *moveRun) before(s rotation.State) string {
-	i := slices.IndexFunc(g.plane.urlSetting.Own(), func(url string) bool {
+	i := slices.IndexFunc(g.plane.urlSetting.All(), func(url string) bool {
 		return s.Run != nil && secret.Digest(sha256.Sum256([]byte(url))) == s.Run.FromDigest
 	})
 	if i < 0 {
 		return ""
 	}
-	return g.plane.urlSetting.Own()[i]
+	return g.plane.urlSetting.All()[i]
 }
 
 // g.owners simulates a request from the plane's owner to every reachable URL. Such a request proves to the plane that
@@ -188,7 +188,7 @@ func (g *moveRun) planeOf(image map[string]*inode) (p wire.CredentialPlane) {
 }
 
 func (g *moveRun) refuses(p wire.CredentialPlane) bool {
-	_, refused := g.plane.urlSetting.Judge(hostOf(p.URL))
+	_, refused := g.plane.urlSetting.HostStatus(hostOf(p.URL))
 	return refused
 }
 
@@ -210,7 +210,7 @@ func (g *moveRun) abort() {
 	if url == "" {
 		return
 	}
-	again := g.sign(s.High+1, url)
+	again := g.sign(s.HighestVersion+1, url)
 	g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", again, time.Now()) })
 	if run := g.state().Run; run.Aborted {
 		g.aborted[run.To] = true
@@ -218,15 +218,15 @@ func (g *moveRun) abort() {
 }
 
 func (g *moveRun) move(to string) {
-	if s := g.state(); !s.Running() && to != g.plane.urlSetting.Own()[0] {
-		b := rotation.Begin{By: "person:dana", Signing: g.sign(s.High+1, to)}
+	if s := g.state(); !s.Running() && to != g.plane.urlSetting.All()[0] {
+		b := rotation.StartRequest{By: "person:dana", Signing: g.sign(s.HighestVersion+1, to)}
 		g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Start(b, time.Now()) })
 	}
 }
 
 // newMoveRun installs and starts the machines.
 func newMoveRun(r *rapid.T, w *world) *moveRun {
-	g := &moveRun{newRotating(r, w, wire.MaterialURL, rotation.ErrOther, rotation.ErrUnsigned), map[int64]bool{}}
+	g := &moveRun{newRotating(r, w, wire.MaterialURL, rotation.ErrOtherRunning, rotation.ErrUnsigned), map[int64]bool{}}
 	keys := artifact.Signers{dana.PublicKey()}.Format()
 	for _, b := range w.boxes {
 		g.must(w.install(b, 0))
@@ -277,7 +277,7 @@ func (g *moveRun) healAndConverge() {
 
 	for _, url := range planeURLs {
 		status := w.plane.deliver(message{"POST", wire.PathCheckIn, http.Header{}, nil, hostOf(url)}).StatusCode
-		if _, refused := w.plane.urlSetting.Judge(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
+		if _, refused := w.plane.urlSetting.HostStatus(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
 			g.r.Fatalf("a check at %s gets status %d, and the plane's URL is %s", url, status, at)
 		}
 	}

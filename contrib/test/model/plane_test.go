@@ -25,7 +25,7 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-var owner = machine.By{Actor: "person:dana", Person: "dana", Owner: true}
+var owner = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
 
 // plane is planed's API with its store. The store's file survives a kill unchanged.
 type plane struct {
@@ -57,7 +57,7 @@ func newPlane(dir string) (*plane, error) {
 
 func newGatedPlane(dir string) (*plane, error) {
 	p := &plane{dir: dir, gateFile: filepath.Join(dir, "gate")}
-	if err := gatetoken.Make(p.gateFile, 1); err != nil {
+	if err := gatetoken.CreateFile(p.gateFile, 1); err != nil {
 		return nil, err
 	}
 	return p, p.open(true)
@@ -89,7 +89,7 @@ func (p *plane) open(create bool) error {
 	a := api.New(api.Config{Gate: p.gate, SignedURL: p.urlSetting, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second},
 		Version: "1", Log: hclog.NewNullLogger(), Now: time.Now})
 	if p.engine != nil {
-		a.Rotate(p.engine)
+		a.RegisterRotation(p.engine)
 	}
 
 	h := a.Handler()

@@ -286,7 +286,7 @@ func (w *world) install(b *box, crash int) error {
 	s := secret.New("fm_")
 	var token *wire.CredentialGate
 	if w.plane.gate != nil {
-		v, ok := w.plane.gate.Value()
+		v, ok := w.plane.gate.TargetToken()
 		if !ok {
 			return errors.New("the plane has no gate token for the machine")
 		}
@@ -300,7 +300,7 @@ func (w *world) install(b *box, crash int) error {
 	if b.id != did.Row.ID {
 		b.id, b.most = did.Row.ID, 2 // the machine replaces its first secret by itself, which adds a generation
 	}
-	if did.Outcome == machinecred.Living {
+	if did.Outcome == machinecred.AdmitInUse {
 		return nil // the machine keeps its credential
 	}
 
@@ -327,7 +327,7 @@ func (w *world) install(b *box, crash int) error {
 // the machine has already staged a new secret, because the machine must use that secret first.
 func (w *world) ask(b *box) {
 	r := w.row(b.id)
-	if r == nil || !r.Asked.Rotate.IsZero() {
+	if r == nil || !r.Pending.Rotate.IsZero() {
 		return
 	}
 
@@ -339,7 +339,7 @@ func (w *world) ask(b *box) {
 	if r.Credential.Generation > 1 && staged {
 		b.most++
 	}
-	w.edit(b.id, store.Change{Ask: &machine.Request{Kind: wire.ScopeRotate}})
+	w.edit(b.id, store.Change{Request: &machine.Request{Kind: wire.ScopeRotate}})
 }
 
 // edit applies a person's change. It does nothing for a deleted machine.
@@ -372,7 +372,7 @@ func (w *world) look() map[string]*machine.Row {
 // contain a credential that the plane accepts.
 func (w *world) holds(rows map[string]*machine.Row, b *box) error {
 	r := rows[b.id]
-	if r == nil || !r.Credential.Proven {
+	if r == nil || !r.Credential.EverAccepted {
 		return nil // the invariant applies only to machines that exist and have used their credential
 	}
 	for i, image := range b.disk.images() {
@@ -394,7 +394,7 @@ func accepted(r *machine.Row, image map[string]*inode) bool {
 		if n := image[name]; n == nil || json.Unmarshal([]byte(n.data), &f) != nil || f.Machine != r.ID {
 			continue
 		}
-		switch r.Credential.Judge(secret.FromString(f.Secret).Digest()) {
+		switch r.Credential.Classify(secret.FromString(f.Secret).Digest()) {
 		case machinecred.Current, machinecred.Next:
 			return true
 		}
@@ -423,7 +423,7 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 		for d, k := range of {
 			// Also return a secret of the current generation if the plane does not know that secret. The plane has
 			// never accepted it, and must not accept it now.
-			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Judge(d) == machinecred.Unknown {
+			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Classify(d) == machinecred.Unknown {
 				out[id] = append(out[id], k)
 			}
 		}

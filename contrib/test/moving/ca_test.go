@@ -58,7 +58,7 @@ func (w *world) awaitRootsConfirmed() {
 	w.t.Helper()
 	plane := must(admin.Dial(w.data, datadir.FileSocket))
 	w.poll("the machines to confirm the roots", func() error {
-		behind, err := plane.BehindOnRoots(w.t.Context())
+		behind, err := plane.MachinesBehindOnRoots(w.t.Context())
 		if err == nil && behind.Count > 0 {
 			return errorf("not yet: %s", behind)
 		}

@@ -40,7 +40,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		return s
 	}
 
-	s, by, now := open(), machine.By{Actor: "person:dana", Person: "dana", Owner: true}, time.Now()
+	s, by, now := open(), machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}, time.Now()
 	m, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, now)
 	if err != nil {
 		t.Fatal(err)

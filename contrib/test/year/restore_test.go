@@ -60,7 +60,7 @@ func (w *world) replaceServer(b backup) string {
 	s.depotDir = w.newDir("depot")
 	s.pins.DepotSecret = secret.New("fd_")
 	atPlane := secret.New("fi_")
-	_, err := restore.Plane(w.t.Context(), b.plane, restore.PlaneOptions{Dir: s.planeDir, Invitation: atPlane.Digest(), Now: time.Now})
+	_, err := restore.LoadPlane(w.t.Context(), b.plane, restore.PlaneOptions{Dir: s.planeDir, Invitation: atPlane.Digest(), Now: time.Now})
 	w.check(err)
 	w.check(depotd.Restore(b.depot, s.depotDir, s.pins.DepotSecret.Digest()))
 	w.startServer()

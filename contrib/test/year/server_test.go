@@ -37,13 +37,13 @@ type server struct {
 // setUpServer does the work of planed setup, which needs root and systemd. It returns the owner's invitation.
 func (w *world) setUpServer(owner string) string {
 	s := &server{planeDir: w.newDir("plane"), depotDir: w.newDir("depot")}
-	made, err := datadir.Init(w.t.Context(), datadir.Options{Dir: s.planeDir, URL: planeURL, Owner: owner, Now: time.Now()})
+	made, err := datadir.Init(w.t.Context(), datadir.InitOptions{Dir: s.planeDir, URL: planeURL, Owner: owner, Now: time.Now()})
 	w.check(err)
 	s.pins = invitation.Servers{Plane: planeURL, CAPin: made.Plane.CAPin, Depot: "https://" + depotAddress, DepotSecret: secret.New("fd_")}
 	w.write(w.dir, "signers", invitation.DepotEntry{Digest: s.pins.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}.Line())
 	w.server = s
 	w.startServer()
-	return s.invitation(secret.FromString(w.read(filepath.Split(made.Invitation))))
+	return s.invitation(secret.FromString(w.read(filepath.Split(made.InvitationPath))))
 }
 
 func (s *server) invitation(atPlane secret.Text) string {

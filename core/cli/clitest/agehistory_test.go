@@ -213,7 +213,7 @@ func (h *planeHistory) addEvents(id string) {
 			e.At = time.Now()
 			e.Subject = "machine:" + m.id
 			e.Detail["order"] = id
-			entry := audit.Link(h.head, e)
+			entry := audit.NextEntry(h.head, e)
 			h.head = audit.Head(entry)
 			h.put(ledger.Audit, ledger.SeqKey(entry.Seq), ledger.EncodeEntry(entry))
 		}

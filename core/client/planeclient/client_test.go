@@ -24,13 +24,13 @@ import (
 )
 
 // fakePlane starts a TLS server with the certificates of a plane and the given handler.
-func fakePlane(t *testing.T, h http.HandlerFunc) (url string, authority *ca.Server) {
+func fakePlane(t *testing.T, h http.HandlerFunc) (url string, authority *ca.Authority) {
 	t.Helper()
 	return fakePlaneAt(t, time.Now(), h)
 }
 
 // fakePlaneAt is like fakePlane, but issues the certificates at the given time.
-func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, authority *ca.Server) {
+func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, authority *ca.Authority) {
 	t.Helper()
 	key, err := ca.NewKey()
 	if err != nil {
@@ -53,8 +53,8 @@ func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, a
 	}
 
 	srv := httptest.NewUnstartedServer(h)
-	authority = &ca.Server{Root: root, Intermediate: inter, Key: interKey, URL: "https://127.0.0.1", Now: func() time.Time { return now }}
-	chain, err := authority.Certificate()
+	authority = &ca.Authority{Root: root, Intermediate: inter, IntermediateKey: interKey, URL: "https://127.0.0.1", Now: func() time.Time { return now }}
+	chain, err := authority.ServerCertificate()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -291,7 +291,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 
 	// The server presents the pinned root, but its own certificate is from another authority.
 	_, mallory := fakePlane(t, nil)
-	leaf, err := mallory.Certificate()
+	leaf, err := mallory.ServerCertificate()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +302,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	// The chain is valid, but for another host.
-	good, err := authority.Certificate()
+	good, err := authority.ServerCertificate()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// auditScan is how many entries Audit reads in one transaction. The limit keeps transactions short, because
+// auditScanLimit is how many entries Audit reads in one transaction. The limit keeps transactions short, because
 // bbolt cannot reuse freed pages while a read transaction is open.
-const auditScan = auditSpan
+const auditScanLimit = auditSpan
 
 // Audit returns the entries that the filter selects, oldest first.
 func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error) {
@@ -29,7 +29,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 		if err := ctx.Err(); err != nil {
 			return a, err
 		}
-		if from, err = s.scanAudit(&a, f, s.times.skip(from, f.Since)); err != nil {
+		if from, err = s.scanAudit(&a, f, s.auditTimes.skipOlderSpans(from, f.Since)); err != nil {
 			return a, err
 		}
 	}
@@ -37,7 +37,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	return a, nil
 }
 
-// scanAudit reads up to auditScan entries and appends the matching ones to a.Entries. It returns the sequence
+// scanAudit reads up to auditScanLimit entries and appends the matching ones to a.Entries. It returns the sequence
 // number at which to continue.
 func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next uint64, err error) {
 	who := "machine:" + f.Machine
@@ -51,7 +51,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				return nil
 			}
 
-			if read == auditScan || (f.Limit > 0 && len(a.Entries) == f.Limit) {
+			if read == auditScanLimit || (f.Limit > 0 && len(a.Entries) == f.Limit) {
 				next = seq
 				return nil
 			}
@@ -81,7 +81,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 func (s *Store) AuditHead(context.Context) (wire.AuditHead, error) {
 	s.auditMu.Lock()
 	defer s.auditMu.Unlock()
-	return s.head, nil
+	return s.auditHead, nil
 }
 
 // AuditChanged returns a channel that is closed at the next append.

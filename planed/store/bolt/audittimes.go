@@ -18,24 +18,24 @@ const auditSpan = 1024
 // validates the file, and the writer notes each new entry before the commit. A failed commit can leave a bound
 // too high, which only makes a search read that span needlessly.
 type auditTimes struct {
-	mu     sync.Mutex
-	latest map[uint64]time.Time // by sequence number divided by auditSpan
+	mu           sync.Mutex
+	latestBySpan map[uint64]time.Time // by sequence number divided by auditSpan
 }
 
-func (a *auditTimes) note(seq uint64, at time.Time) {
+func (a *auditTimes) record(seq uint64, at time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.latest == nil {
-		a.latest = map[uint64]time.Time{}
+	if a.latestBySpan == nil {
+		a.latestBySpan = map[uint64]time.Time{}
 	}
-	if at.After(a.latest[seq/auditSpan]) {
-		a.latest[seq/auditSpan] = at
+	if at.After(a.latestBySpan[seq/auditSpan]) {
+		a.latestBySpan[seq/auditSpan] = at
 	}
 }
 
-// noteRecord is called for each record while Open validates the file. It parses only the start of an audit
+// recordFromBucket is called for each record while Open validates the file. It parses only the start of an audit
 // entry. This is safe because the entry's hash depends on the field order, so that order never changes.
-func (a *auditTimes) noteRecord(bucket string, value []byte) {
+func (a *auditTimes) recordFromBucket(bucket string, value []byte) {
 	if bucket != string(bucketAudit) {
 		return
 	}
@@ -43,16 +43,16 @@ func (a *auditTimes) noteRecord(bucket string, value []byte) {
 	text, _, _ := bytes.Cut(rest, []byte(`"`))
 	var at time.Time
 	if seq, err := strconv.ParseUint(string(number), 10, 64); err == nil && at.UnmarshalText(text) == nil {
-		a.note(seq, at)
+		a.record(seq, at)
 	}
 }
 
-// skip advances seq past any spans that contain only entries from before the given time.
-func (a *auditTimes) skip(seq uint64, since time.Time) uint64 {
+// skipOlderSpans advances seq past any spans that contain only entries from before the given time.
+func (a *auditTimes) skipOlderSpans(seq uint64, since time.Time) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for {
-		if latest, known := a.latest[seq/auditSpan]; !known || !latest.Before(since) {
+		if latest, known := a.latestBySpan[seq/auditSpan]; !known || !latest.Before(since) {
 			return seq
 		}
 		seq += auditSpan - seq%auditSpan

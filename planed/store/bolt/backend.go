@@ -22,7 +22,7 @@ func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) e
 }
 
 func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
-	return b.do(ctx, func(t *tx) error { return f(t) })
+	return b.submitAndWait(ctx, func(t *tx) error { return f(t) })
 }
 
 func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
@@ -33,7 +33,7 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*l
 	// Allocate the placeholder for an unknown machine on every call, so that the call takes the same time whether or
 	// not the machine exists (R24).
 	nobody := new(ledger.Hot)
-	sh, h := b.hot(id)
+	sh, h := b.lockHotRow(id)
 	defer sh.mu.Unlock()
 	if h == nil {
 		f(nobody)
@@ -45,8 +45,8 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*l
 
 func (s *Store) reader(t *bbolt.Tx) ledger.Reader { return &tx{Tx: t, s: s} }
 
-// withTables appends the names of the ledger's tables to a list of bucket names.
-func withTables(names ...[]byte) [][]byte {
+// appendTableNames appends the names of kvstore's tables to a list of bucket names.
+func appendTableNames(names ...[]byte) [][]byte {
 	for _, table := range ledger.Tables {
 		names = append(names, []byte(table))
 	}
@@ -69,8 +69,10 @@ func (*tx) PrefetchRenewals([]uint64)               {}
 func (t *tx) Put(table ledger.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
 func (t *tx) Delete(table ledger.Table, k []byte) error { return t.del([]byte(table), k) }
 func (t *tx) Counter(table ledger.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
-func (t *tx) SetCounter(table ledger.Table, n uint64)   { t.did(t.Bucket([]byte(table)).SetSequence(n)) }
-func (t *tx) ResetUses(kind string) error               { return t.s.usesOf(kind).reset(t) }
+func (t *tx) SetCounter(table ledger.Table, n uint64) {
+	t.recordWrite(t.Bucket([]byte(table)).SetSequence(n))
+}
+func (t *tx) ResetUses(kind string) error { return t.s.usesOf(kind).reset(t) }
 
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error) error {
 	bucket := t.Bucket([]byte(table))
@@ -99,8 +101,8 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 	return nil
 }
 
-// clear deletes all records of a bucket, and returns how many it deleted.
-func (t *tx) clear(bucket []byte) int {
+// clearBucket deletes all records of a bucket, and returns how many it deleted.
+func (t *tx) clearBucket(bucket []byte) int {
 	var keys [][]byte // collect the keys first: deleting during iteration is unsafe
 	c := t.Bucket(bucket).Cursor()
 	for k, _ := c.First(); k != nil; k, _ = c.Next() {

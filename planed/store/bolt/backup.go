@@ -89,26 +89,26 @@ func (s *Store) BackupRoot() (root store.Root, err error) {
 	return root, err
 }
 
-// Unmark implements store.Backup.
-func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.Voided, error) {
+// ConvertToLive implements store.Backup.
+func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) (store.VoidedCounts, error) {
 	head, err := s.AuditHead(ctx)
 	if err != nil {
-		return store.Voided{}, err
+		return store.VoidedCounts{}, err
 	}
 
 	orders, err := s.VoidOrders(ctx, actor, now)
 	if err != nil {
-		return store.Voided{}, err
+		return store.VoidedCounts{}, err
 	}
 
-	return ledger.Result(ctx, s.do, func(t *tx) (v store.Voided, err error) {
+	return ledger.RunWithResult(ctx, s.submitAndWait, func(t *tx) (v store.VoidedCounts, err error) {
 		v.Orders = orders
 		made := backupTime(t.Tx)
 		for _, part := range []struct {
 			bucket []byte
 			n      *int
 		}{{bucketSession, &v.Sessions}, {bucketInvitation, &v.Invitations}, {bucketEnrollment, &v.Enrollments}, {bucketEnrolled, &v.Enrollments}} {
-			*part.n += t.clear(part.bucket)
+			*part.n += t.clearBucket(part.bucket)
 		}
 
 		t.del(bucketMeta, metaBackup)

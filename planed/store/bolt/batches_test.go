@@ -75,7 +75,7 @@ func (p *pacedStore) verify() {
 // changeBatch edits the record of the batch.
 func (p *pacedStore) changeBatch(change func(*order.Batch)) {
 	p.t.Helper()
-	err := p.do(p.t.Context(), func(t *tx) error {
+	err := p.submitAndWait(p.t.Context(), func(t *tx) error {
 		var b order.Batch
 		err := json.Unmarshal(t.Get(ledger.Batches, ledger.SeqKey(1)), &b)
 		change(&b)
@@ -150,7 +150,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 	}
 
 	expired := storetest.Base.Add(48 * time.Hour)
-	for _, at := range []time.Time{expired, storetest.Base.Add(order.KeptFor), expired.Add(order.KeptFor)} {
+	for _, at := range []time.Time{expired, storetest.Base.Add(order.Retention), expired.Add(order.Retention)} {
 		if _, err := p.Batch(ctx, "dana", "up", storetest.Owner, at); err != nil {
 			t.Fatalf("the batch is gone before %s: %v", at, err)
 		}
@@ -175,8 +175,8 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 		t.Fatal(err)
 	}
 
-	p.reopen(Options{Offline: true, Backup: true})
-	if v, err := p.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
+	p.reopen(Options{Offline: true, AllowBackup: true})
+	if v, err := p.ConvertToLive(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
 		t.Fatalf("Unmark: got %+v, error %v; want Orders = 3 and no error", v, err)
 	}
 
@@ -196,8 +196,8 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 		t.Fatal(err)
 	}
 
-	p.reopen(Options{Offline: true, Backup: true})
-	if _, err := p.Unmark(ctx, "local:restore", storetest.Base); err != nil {
+	p.reopen(Options{Offline: true, AllowBackup: true})
+	if _, err := p.ConvertToLive(ctx, "local:restore", storetest.Base); err != nil {
 		t.Fatal(err)
 	}
 
@@ -224,7 +224,7 @@ func TestAddingTablesKeepsFence(t *testing.T) {
 	if err := errors.Join(err, s.Fence("token"), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	open(t, path, Options{Fenced: true, Offline: true}).Close()
+	open(t, path, Options{AllowFenced: true, Offline: true}).Close()
 	if n := formatOf(t, path); n != formatFence+format {
 		t.Errorf("the format is %d", n)
 	}

@@ -49,7 +49,7 @@ var (
 	bucketToken        = []byte(ledger.Tokens)
 	bucketEnrolled     = []byte(ledger.Approvals)
 
-	buckets = withTables(bucketMeta, bucketMachine, bucketSeen, bucketAudit, bucketEnrollment, bucketUses)
+	buckets = appendTableNames(bucketMeta, bucketMachine, bucketSeen, bucketAudit, bucketEnrollment, bucketUses)
 
 	metaFormat = []byte("format")
 	metaAlive  = []byte("alive") // when the plane was last known to be running
@@ -63,68 +63,68 @@ type Options struct {
 	// report the machines as absent because they sent no check-ins during it.
 	Offline       bool
 	FlushInterval time.Duration // 0 means 5 s
-	// TombstonesFor is how long a tombstone is kept after its credential was last
+	// TombstoneTTL is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
-	TombstonesFor time.Duration
+	TombstoneTTL time.Duration
 	// Clock says when records may be deleted for their age. nil means always.
 	Clock *clockjump.Guard
 	Now   func() time.Time // nil means time.Now; several goroutines call it
-	// Backup lets Open accept a backup file. A restore sets this option.
-	Backup bool
-	// Fenced lets Open accept a file that it would otherwise refuse with ErrFenced. planed migrate sets this
+	// AllowBackup lets Open accept a backup file. A restore sets this option.
+	AllowBackup bool
+	// AllowFenced lets Open accept a file that it would otherwise refuse with ErrFenced. planed migrate sets this
 	// option.
-	Fenced bool
-	// Unloaded skips loading the machines into memory, so that a store of any size can be verified, copied or
+	AllowFenced bool
+	// SkipLoad skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
-	Unloaded bool
+	SkipLoad bool
 }
 
 // Store is a store.Store in one bbolt file.
 type Store struct {
-	*ledger.Ledger
+	*ledger.Core
 	path   string
 	opts   Options
 	db     *bbolt.DB
 	epochs struct {
 		sync.Mutex
-		now  machine.Epoch
-		seen time.Time // when the epoch was last updated
-		ran  time.Time // the same moment on the real clock; zero unless noticePauses runs
+		current           machine.Epoch
+		updatedAt         time.Time // when the epoch was last updated
+		updatedAtRealTime time.Time // the same moment on the real clock; zero unless detectPauses runs
 	}
-	shards  [shards]shard
-	listed  index.Index
-	times   *auditTimes
-	waiting waiting
-	orders  orders
-	uses    [3]uses // one per kind of material, indexed like ledger.Kinds
-	planes  replicas
+	shards      [numShards]shard
+	listIndex   index.Index
+	auditTimes  *auditTimes
+	enrollments enrollmentQueue
+	orders      orderCache
+	uses        [3]useTracker // one per kind of material, indexed like ledger.MaterialKinds
+	reports     replicaReports
 
 	// Only the writer goroutine uses these fields.
-	head wire.AuditHead
-	next uint32
-	free []uint32
+	auditHead wire.AuditHead
+	nextSlot  uint32
+	freeSlots []uint32
 
-	// pages is copy-on-write: only the writer replaces it, and check-ins read it
+	// checkInPages is copy-on-write: only the writer replaces it, and check-ins read it
 	// without a lock.
-	pages atomic.Pointer[[]*page]
+	checkInPages atomic.Pointer[[]*checkInPage]
 
-	sending sync.RWMutex // read-locked to send on queue, locked to close it
-	closing bool
-	queue   chan *op
-	written chan struct{} // closed when the writer has ended
-	stop    context.CancelFunc
+	queueMu    sync.RWMutex // read-locked to send on queue, locked to close it
+	closing    bool
+	queue      chan *op
+	writerDone chan struct{} // closed when the writer has ended
+	stop       context.CancelFunc
 	// stopping is set during shutdown. It makes the final flush save the shutdown time even if nothing else
 	// changed.
-	stopping atomic.Bool
-	shared   sharedRecords
-	flushed  chan struct{} // closed when the flusher has ended
+	stopping    atomic.Bool
+	shared      sharedRecords
+	flusherDone chan struct{} // closed when the flusher has ended
 
 	auditMu      sync.Mutex
 	auditChanged chan struct{}
 
-	living, tombstones atomic.Int64
-	entries, logged    atomic.Int64 // number of audit entries, and their total size in bytes
-	status             struct {
+	machineCount, tombstones atomic.Int64
+	auditEntries, auditBytes atomic.Int64 // number of audit entries, and their total size in bytes
+	status                   struct {
 		sync.Mutex
 		writeError string
 		lastFlush  time.Time
@@ -139,22 +139,22 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.FlushInterval == 0 {
 		opts.FlushInterval = 5 * time.Second
 	}
-	if opts.TombstonesFor == 0 {
-		opts.TombstonesFor = ledger.TombstonesFor
+	if opts.TombstoneTTL == 0 {
+		opts.TombstoneTTL = ledger.TombstoneTTL
 	}
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
 
-	s := &Store{path: path, opts: opts, times: new(auditTimes), head: audit.Genesis,
-		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
+	s := &Store{path: path, opts: opts, auditTimes: new(auditTimes), auditHead: audit.Genesis,
+		queue: make(chan *op, maxQueuedOps), writerDone: make(chan struct{}), flusherDone: make(chan struct{}),
 		auditChanged: make(chan struct{})}
-	s.Ledger = ledger.New(backend{s})
+	s.Core = ledger.New(backend{s})
 	for i := range s.shards {
-		s.shards[i].at = map[key]uint32{}
+		s.shards[i].positionByKey = map[machineKey]uint32{}
 	}
 
-	rows := &loader{store: s, used: slotSet{}}
+	rows := &loader{store: s, usedSlots: slotSet{}}
 	st, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && opts.Create:
@@ -177,7 +177,7 @@ func Open(path string, opts Options) (*Store, error) {
 	}
 
 	s.db = db
-	if err := db.View(rows.unchanged); err != nil {
+	if err := db.View(rows.checkUnchanged); err != nil {
 		db.Close()
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func Open(path string, opts Options) (*Store, error) {
 		return nil, err
 	}
 
-	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.Backup) {
+	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.AllowBackup) {
 		db.Close()
 		if err == nil {
 			err = &BackupError{path, at}
@@ -200,13 +200,13 @@ func Open(path string, opts Options) (*Store, error) {
 		return nil, &store.DamagedError{Path: path, Problem: err.Error()}
 	}
 
-	s.epochs.seen = opts.Now()
-	s.epochs.now.Opened = s.epochs.seen.Round(0)
+	s.epochs.updatedAt = opts.Now()
+	s.epochs.current.OpenedAt = s.epochs.updatedAt.Round(0)
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	go s.write()
+	go s.writeLoop()
 	if opts.Offline {
-		close(s.flushed)
+		close(s.flusherDone)
 	} else {
 		go s.flushLoop(ctx, opts.Now())
 	}
@@ -232,10 +232,10 @@ func (s *Store) prepare(create bool) error {
 	switch {
 	case err != nil:
 		return err
-	case fenced && !s.opts.Fenced && !s.opts.Backup:
+	case fenced && !s.opts.AllowFenced && !s.opts.AllowBackup:
 		return fmt.Errorf("cannot open %s: %w", s.path, ErrFenced)
 	case has > formatPruned:
-		return &store.NewerError{Path: s.path, Has: has, Max: formatPruned}
+		return &store.NewerFormatError{Path: s.path, Found: has, Max: formatPruned}
 	case has >= format && s.hasBuckets(buckets...):
 		return nil
 	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // these buckets exist in every format version
@@ -285,7 +285,7 @@ func (s *Store) load(rows *loader) (err error) {
 
 	return s.db.View(func(t *bbolt.Tx) error {
 		if v := t.Bucket(bucketMeta).Get(metaAlive); len(v) == 8 {
-			s.epochs.now.Alive = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
+			s.epochs.current.LastAliveAt = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
 		}
 
 		if _, v := t.Bucket(bucketAudit).Cursor().Last(); v != nil {
@@ -293,16 +293,16 @@ func (s *Store) load(rows *loader) (err error) {
 			if err != nil {
 				return err
 			}
-			s.head = audit.Head(e)
-			entries, size := loadLogged(t, e.Seq)
-			s.entries.Store(entries)
-			s.logged.Store(size)
+			s.auditHead = audit.Head(e)
+			entries, size := loadAuditSize(t, e.Seq)
+			s.auditEntries.Store(entries)
+			s.auditBytes.Store(size)
 		}
 
 		if err := rows.finish(t); err != nil {
 			return err
 		}
-		if err := s.waiting.load(t); err != nil {
+		if err := s.enrollments.load(t); err != nil {
 			return err
 		}
 
@@ -321,32 +321,32 @@ func (s *Store) load(rows *loader) (err error) {
 	})
 }
 
-func (s *Store) count(r *machine.Row, n int64) {
+func (s *Store) adjustCounts(r *machine.Row, n int64) {
 	if r.Deleted != nil {
 		s.tombstones.Add(n)
 	} else {
-		s.living.Add(n)
+		s.machineCount.Add(n)
 	}
 }
 
-// allocate returns an index for a new row.
-func (t *tx) allocate() (index uint32) {
-	if n := len(t.free); n > 0 {
-		index, t.free = t.free[n-1], t.free[:n-1:n-1]
+// allocateSlot returns an index for a new row.
+func (t *tx) allocateSlot() (index uint32) {
+	if n := len(t.freeSlots); n > 0 {
+		index, t.freeSlots = t.freeSlots[n-1], t.freeSlots[:n-1:n-1]
 		return index
 	}
-	index = t.next
-	t.next++
+	index = t.nextSlot
+	t.nextSlot++
 	return index
 }
 
-// grow extends s.pages, which holds the last check-in times, to cover all row indexes below "next".
-func (s *Store) grow(next uint32) {
-	pages := *s.pages.Load()
-	for uint32(len(pages))*perPage < next {
-		pages = append(pages[:len(pages):len(pages)], &page{})
+// growCheckInPages extends s.checkInPages, which holds the last check-in times, to cover all row indexes below "next".
+func (s *Store) growCheckInPages(next uint32) {
+	pages := *s.checkInPages.Load()
+	for uint32(len(pages))*timesPerPage < next {
+		pages = append(pages[:len(pages):len(pages)], &checkInPage{})
 	}
-	s.pages.Store(&pages)
+	s.checkInPages.Store(&pages)
 }
 
 // Epoch returns when the store was opened, and when the previous process was last known to be running.
@@ -355,24 +355,24 @@ func (s *Store) Epoch() machine.Epoch {
 	defer s.epochs.Unlock()
 
 	now := s.opts.Now()
-	s.epochs.now = s.epochs.now.After(s.epochs.seen, now)
-	if !s.epochs.ran.IsZero() {
-		if time.Since(s.epochs.ran) > s.pausedAfter() {
-			s.epochs.now = machine.Epoch{Opened: now.Round(0), Alive: s.epochs.seen.Round(0)}
+	s.epochs.current = s.epochs.current.AfterClockJump(s.epochs.updatedAt, now)
+	if !s.epochs.updatedAtRealTime.IsZero() {
+		if time.Since(s.epochs.updatedAtRealTime) > s.pauseThreshold() {
+			s.epochs.current = machine.Epoch{OpenedAt: now.Round(0), LastAliveAt: s.epochs.updatedAt.Round(0)}
 		}
-		s.epochs.ran = time.Now()
+		s.epochs.updatedAtRealTime = time.Now()
 	}
 
-	s.epochs.seen = now
-	return s.epochs.now
+	s.epochs.updatedAt = now
+	return s.epochs.current
 }
 
 func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
-	defer close(s.flushed)
+	defer close(s.flusherDone)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 
-	watcher.Go(func() { s.noticePauses(ctx) })
+	watcher.Go(func() { s.detectPauses(ctx) })
 	tick := time.NewTicker(s.opts.FlushInterval)
 	defer tick.Stop()
 
@@ -393,18 +393,18 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	}
 }
 
-// pausedAfter returns how long the process must have stood still to count as paused. A stopped process, a frozen container
+// pauseThreshold returns how long the process must have stood still to count as paused. A stopped process, a frozen container
 // and a paused virtual machine hear no check-ins, although both clocks can keep running.
-func (s *Store) pausedAfter() time.Duration { return max(10*time.Second, 2*s.opts.FlushInterval) }
+func (s *Store) pauseThreshold() time.Duration { return max(10*time.Second, 2*s.opts.FlushInterval) }
 
-// noticePauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
+// detectPauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
 // clock. It does nothing else, because a slow disk must not look like a pause.
-func (s *Store) noticePauses(ctx context.Context) {
+func (s *Store) detectPauses(ctx context.Context) {
 	s.epochs.Lock()
-	s.epochs.ran = time.Now()
+	s.epochs.updatedAtRealTime = time.Now()
 	s.epochs.Unlock()
 
-	tick := time.NewTicker(s.pausedAfter() / 4)
+	tick := time.NewTicker(s.pauseThreshold() / 4)
 	defer tick.Stop()
 
 	for {
@@ -429,16 +429,16 @@ func (s *Store) Flush(ctx context.Context) error {
 }
 
 func (s *Store) flushTimes(ctx context.Context) error {
-	return s.do(ctx, func(t *tx) error {
+	return s.submitAndWait(ctx, func(t *tx) error {
 		now := s.opts.Now()
 		idle := true
-		for n, p := range *s.pages.Load() {
+		for n, p := range *s.checkInPages.Load() {
 			// Clear the dirty flag before reading the page, so that a concurrent check-in marks the page dirty
 			// again.
 			if !p.dirty.Swap(false) {
 				continue
 			}
-			t.undo = append(t.undo, func() { p.dirty.Store(true) })
+			t.onRollback = append(t.onRollback, func() { p.dirty.Store(true) })
 			idle = false
 			t.put(bucketSeen, pageKey(n), p.encode())
 		}
@@ -451,7 +451,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 			idle = idle && !some
 		}
 
-		some, err := s.waiting.flush(t)
+		some, err := s.enrollments.flush(t)
 		if err != nil {
 			return err
 		}
@@ -465,7 +465,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 			return nil
 		}
 
-		t.inMemory(&s.status, func() {
+		t.updateAfterCommit(&s.status, func() {
 			s.status.lastFlush = now
 		})
 		return t.put(bucketMeta, metaAlive, binary.BigEndian.AppendUint64(nil, uint64(now.UnixMicro())))
@@ -474,9 +474,9 @@ func (s *Store) flushTimes(ctx context.Context) error {
 
 // Close flushes, ends the writer and closes the file.
 func (s *Store) Close() error {
-	s.sending.RLock()
+	s.queueMu.RLock()
 	closing := s.closing
-	s.sending.RUnlock()
+	s.queueMu.RUnlock()
 
 	if closing {
 		return nil
@@ -484,22 +484,22 @@ func (s *Store) Close() error {
 
 	s.stopping.Store(true)
 	s.stop()
-	<-s.flushed
+	<-s.flusherDone
 
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 
 	flushErr := s.Flush(ctx)
-	s.sending.Lock()
+	s.queueMu.Lock()
 	if s.closing {
-		s.sending.Unlock()
+		s.queueMu.Unlock()
 		return nil
 	}
 	s.closing = true
 	close(s.queue)
-	s.sending.Unlock()
+	s.queueMu.Unlock()
 
-	<-s.written
+	<-s.writerDone
 	return errors.Join(flushErr, s.db.Close())
 }
 

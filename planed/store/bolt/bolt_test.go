@@ -78,8 +78,8 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 
 	_, err = Open(path, Options{})
-	var newer *store.NewerError
-	if !errors.As(err, &newer) || newer.Has != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
+	var newer *store.NewerFormatError
+	if !errors.As(err, &newer) || newer.Found != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
 		t.Fatalf("newer format: got %v, want an error that names it and asks for a newer planed", err)
 	}
 }
@@ -114,26 +114,26 @@ func TestOfflineOpenKeepsEndOfLastRun(t *testing.T) { // R19
 	path := filepath.Join(t.TempDir(), "plane.db")
 	open(t, path, Options{Create: true}).Close()
 	s := open(t, path, Options{})
-	alive := s.Epoch().Alive
+	alive := s.Epoch().LastAliveAt
 	s.Close()
 	s = open(t, path, Options{Offline: true})
 	s.Close()
 
 	s = open(t, path, Options{Offline: true})
-	if got := s.Epoch().Alive; got.Before(alive) || got.After(time.Now()) {
+	if got := s.Epoch().LastAliveAt; got.Before(alive) || got.After(time.Now()) {
 		t.Fatalf("end of the last run: got alive %v, %+v; want a time between the last sign of life and now", alive, got)
 	}
 
-	first := s.Epoch().Alive
+	first := s.Epoch().LastAliveAt
 	s.Close()
-	if s = open(t, path, Options{Offline: true}); !s.Epoch().Alive.Equal(first) {
-		t.Fatalf("end of the last run: got first %v, %v; want it unchanged", first, s.Epoch().Alive)
+	if s = open(t, path, Options{Offline: true}); !s.Epoch().LastAliveAt.Equal(first) {
+		t.Fatalf("end of the last run: got first %v, %v; want it unchanged", first, s.Epoch().LastAliveAt)
 	}
 }
 
 func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour, TombstonesFor: 24 * time.Hour})
+		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour, TombstoneTTL: 24 * time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -191,13 +191,13 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 
 		k := store.Token{Name: "ci", Owner: "mo", Scopes: []string{"read"}, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}
 		create := func() error {
-			return s.CreateToken(t.Context(), k, secret.New("ft_").Digest(), machine.By{Actor: "person:mo"})
+			return s.CreateToken(t.Context(), k, secret.New("ft_").Digest(), machine.Requester{Actor: "person:mo"})
 		}
 		if err := create(); err != nil {
 			t.Fatal(err)
 		}
 
-		time.Sleep(ledger.ExpiredTokensFor)
+		time.Sleep(ledger.ExpiredTokenRetention)
 		if all, err := s.Tokens(t.Context()); err != nil || len(all) != 1 {
 			t.Error("the token is gone too early:", all, err)
 		}
@@ -225,8 +225,8 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 	checkIn := func(seq uint64) {
 		t.Helper()
 		b := storetest.Running()
-		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
-		c.Mark.Instance, c.Mark.Seq = "a", seq
+		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), BodyDigest: [16]byte{1}, At: time.Now()}}
+		c.Header.Instance, c.Header.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
@@ -239,7 +239,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 
 	// Block the writer. A check that needs it would hang.
 	held, release := make(chan struct{}), make(chan struct{})
-	go s.do(t.Context(), func(*tx) error { close(held); <-release; return nil })
+	go s.submitAndWait(t.Context(), func(*tx) error { close(held); <-release; return nil })
 	<-held
 	for n := uint64(2); n < 100; n++ {
 		checkIn(n)
@@ -257,7 +257,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
 	cred := secret.New("fm_")
 	did, err := s.Admit(t.Context(), machine.Admission{
-		By:           machine.By{Person: "dana"},
+		By:           machine.Requester{Person: "dana"},
 		Installation: secret.New("").Digest(),
 		Credential:   cred.Digest(),
 	}, storetest.Base)
@@ -272,7 +272,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	checkIn := func() {
 		seq++
 		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
-			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
+			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Header: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Validity != machinecred.Current {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Validity, err, machinecred.Current)
 		}
@@ -286,7 +286,7 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 
 func TestVerifyCountsAllProblems(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
-	err := s.do(t.Context(), func(x *tx) error {
+	err := s.submitAndWait(t.Context(), func(x *tx) error {
 		for i := range maxProblems + 3 {
 			x.put(bucketMachine, []byte{byte(i + 1)}, []byte("damaged"))
 		}

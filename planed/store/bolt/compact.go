@@ -21,7 +21,7 @@ const (
 // its inode. It stays as it is if it is damaged, or if the disk has no room for the result, because a large backup is better than
 // none. After an error, the file is unusable.
 func compact(path string) error {
-	if new(pageCheck).closedFile(path) != nil { // bbolt would panic
+	if new(pageCheck).validateClosedFile(path) != nil { // bbolt would panic
 		return nil
 	}
 

@@ -26,7 +26,7 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 	check(err)
 	defer s.Close()
 
-	check(s.do(ctx, func(t *tx) error {
+	check(s.submitAndWait(ctx, func(t *tx) error {
 		t.SetCounter(ledger.Orders, 7)
 		for range 4000 {
 			t.Append(audit.Event{At: time.Now(), Actor: "plane", Action: "order.end", Subject: strings.Repeat("x", 1000)})
@@ -34,7 +34,7 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 		return nil
 	}))
 
-	check(s.do(ctx, func(t *tx) error { return t.pruneAudit(1, 3990) }))
+	check(s.submitAndWait(ctx, func(t *tx) error { return t.pruneAudit(1, 3990) }))
 	file, err := os.Create(filepath.Join(t.TempDir(), "backup.db"))
 	check(err)
 	defer file.Close()
@@ -44,14 +44,14 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 		t.Errorf("the backup has %d bytes", info.Size())
 	}
 
-	restored, err := Open(file.Name(), Options{Backup: true, Offline: true})
+	restored, err := Open(file.Name(), Options{AllowBackup: true, Offline: true})
 	check(err)
 	defer restored.Close()
 	problems, err := restored.Verify(ctx)
 	check(err)
 	log, err := restored.Audit(ctx, store.AuditFilter{})
 	check(err)
-	orders, err := ledger.Result(ctx, restored.do, func(t *tx) (uint64, error) { return t.Counter(ledger.Orders), nil })
+	orders, err := ledger.RunWithResult(ctx, restored.submitAndWait, func(t *tx) (uint64, error) { return t.Counter(ledger.Orders), nil })
 	if len(problems) > 0 || len(log.Entries) != 10 || orders != 7 {
 		t.Errorf("got %d entries, the counter %d and the problems %q: %v", len(log.Entries), orders, problems, err)
 	}

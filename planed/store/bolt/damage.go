@@ -30,7 +30,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, fmt.Errorf("cannot open the store: %w %s", ErrInUse, path)
 	case errors.Is(err, bolterrors.ErrVersionMismatch):
-		return nil, &store.NewerError{Path: path, Has: formatPruned + 1, Max: formatPruned}
+		return nil, &store.NewerFormatError{Path: path, Found: formatPruned + 1, Max: formatPruned}
 	case !readOnly || errors.As(err, new(syscall.Errno)):
 		return nil, fmt.Errorf("cannot open the store: %w", err)
 	}
@@ -38,8 +38,8 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	return nil, &store.DamagedError{Path: path, Problem: fmt.Sprintf("its header is unreadable (%s)", err)}
 }
 
-// closedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
-func (s *pageCheck) closedFile(path string) error {
+// validateClosedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
+func (s *pageCheck) validateClosedFile(path string) error {
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would treat an empty file as a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
 	}
@@ -48,11 +48,11 @@ func (s *pageCheck) closedFile(path string) error {
 		return err
 	}
 	defer db.Close()
-	return s.fileOf(db)
+	return s.validateOpenDB(db)
 }
 
-// fileOf validates the file of an open database. It reports damage as a *store.DamagedError.
-func (s *pageCheck) fileOf(db *bbolt.DB) error {
+// validateOpenDB validates the file of an open database. It reports damage as a *store.DamagedError.
+func (s *pageCheck) validateOpenDB(db *bbolt.DB) error {
 	f, err := os.Open(db.Path())
 	if err != nil {
 		return err
@@ -76,14 +76,14 @@ func (s *pageCheck) fileOf(db *bbolt.DB) error {
 // to w, one per line. It does not change the file.
 func Salvage(path string, w io.Writer) (store.Salvageable, error) {
 	var r store.Salvageable
-	err := chains(path, &r, func([]byte) {})
+	err := walkAuditChains(path, &r, func([]byte) {})
 	if err != nil || r.FirstEntry == 0 {
 		return r, err
 	}
 
 	out := bufio.NewWriter(w) // Flush reports any write error
 	var at store.Salvageable
-	err = chains(path, &at, func(entry []byte) {
+	err = walkAuditChains(path, &at, func(entry []byte) {
 		if at.FirstEntry == r.FirstEntry {
 			out.Write(entry)
 			out.WriteByte('\n')
@@ -93,13 +93,13 @@ func Salvage(path string, w io.Writer) (store.Salvageable, error) {
 	return r, errors.Join(err, out.Flush())
 }
 
-// chains calls f for each audit entry that has a valid hash. Before each call, it updates r to describe the unbroken
+// walkAuditChains calls f for each audit entry that has a valid hash. Before each call, it updates r to describe the unbroken
 // hash chain that ends with that entry.
-func chains(path string, r *store.Salvageable, f func(entry []byte)) error {
+func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := pageCheck{
-		gap: func(bucket string) { r.LostEnd = r.LostEnd || bucket == string(bucketAudit) },
-		record: func(bucket string, _, value []byte) {
+		onUnreadable: func(bucket string) { r.MayBeTruncated = r.MayBeTruncated || bucket == string(bucketAudit) },
+		onRecord: func(bucket string, _, value []byte) {
 			if bucket != string(bucketAudit) {
 				return
 			}
@@ -107,10 +107,10 @@ func chains(path string, r *store.Salvageable, f func(entry []byte)) error {
 			e, err := ledger.DecodeEntry(value)
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			if err == nil {
-				_, err = audit.Next(before, e)
+				_, err = audit.VerifyNext(before, e)
 			}
 
-			if r.LostEnd = err != nil; r.LostEnd {
+			if r.MayBeTruncated = err != nil; r.MayBeTruncated {
 				return
 			}
 			if r.FirstEntry == 0 || before != head {
@@ -122,10 +122,10 @@ func chains(path string, r *store.Salvageable, f func(entry []byte)) error {
 		},
 	}
 
-	if err := s.closedFile(path); err != nil && !errors.As(err, new(*store.DamagedError)) {
+	if err := s.validateClosedFile(path); err != nil && !errors.As(err, new(*store.DamagedError)) {
 		return err
 	}
 
-	r.LostEnd = r.LostEnd || s.lostHeader
+	r.MayBeTruncated = r.MayBeTruncated || s.metaPageLost
 	return nil
 }

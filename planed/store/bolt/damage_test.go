@@ -25,7 +25,7 @@ func sample(t testing.TB) (file []byte, last uint64) {
 	defer s.Close()
 
 	var b bytes.Buffer
-	err = s.do(t.Context(), func(x *tx) error {
+	err = s.submitAndWait(t.Context(), func(x *tx) error {
 		return x.Append(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
 	})
 
@@ -56,7 +56,7 @@ func tryFile(t *testing.T, file []byte) *store.Salvageable {
 
 	var log bytes.Buffer
 	r, err := Salvage(path, &log)
-	copied, copyErr := audit.ReadCopy(&log, func(wire.AuditEntry) bool { return true })
+	copied, copyErr := audit.VerifyCopy(&log, func(wire.AuditEntry) bool { return true })
 	if err != nil || copyErr != nil || copied.First != r.FirstEntry || copied.Last.Seq != r.LastEntry {
 		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v",
 			r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
@@ -68,7 +68,7 @@ func tryFile(t *testing.T, file []byte) *store.Salvageable {
 func TestDamageOfEachPage(t *testing.T) {
 	whole, last := sample(t)
 	const size = 4096       // the page size of the sample
-	saved := map[bool]int{} // number of salvaged logs, by the value of Remains.LostEnd
+	saved := map[bool]int{} // number of salvaged logs, by the value of Remains.MayBeTruncated
 	for at := 0; at < len(whole); at += size {
 		if tryFile(t, whole[:at]) == nil {
 			t.Errorf("the first %d bytes count as a store", at)
@@ -78,7 +78,7 @@ func TestDamageOfEachPage(t *testing.T) {
 			file := bytes.Clone(whole)
 			copy(file[at+from:], bytes.Repeat([]byte{0x7f}, size-from))
 			if r := tryFile(t, file); r != nil && r.FirstEntry > 0 {
-				if saved[r.LostEnd]++; r.LostEnd != (r.LastEntry < last) {
+				if saved[r.MayBeTruncated]++; r.MayBeTruncated != (r.LastEntry < last) {
 					t.Errorf("damage at %d: %+v, and the log ends at %d", at, r, last)
 				}
 			}

@@ -1,5 +1,5 @@
 // Package bolt keeps the store of the plane in one bbolt file. It is for a plane
-// that runs as one process. Package ledger has the transactions and the formats of the records.
+// that runs as one process. Package kvstore has the transactions and the formats of the records.
 //
 // # Layout
 //

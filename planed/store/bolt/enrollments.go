@@ -14,16 +14,16 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// waiting holds pending enrollment requests in memory. These requests are unauthenticated, so they are saved in
+// enrollmentQueue holds pending enrollment requests in memory. These requests are unauthenticated, so they are saved in
 // batches by Flush instead of causing one disk write each. Approvals and denials are committed immediately.
-type waiting struct {
-	mu      sync.Mutex
-	pending enroll.Table
-	again   enroll.Table // requests for readmission; machines repeat them, so they are never saved
-	dirty   bool         // there are requests that Flush has not written yet
+type enrollmentQueue struct {
+	mu           sync.Mutex
+	pending      enroll.Table
+	readmissions enroll.Table // requests for readmission; machines repeat them, so they are never saved
+	dirty        bool         // there are requests that Flush has not written yet
 }
 
-func (w *waiting) load(t *bbolt.Tx) error {
+func (w *enrollmentQueue) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketEnrollment).ForEach(func(k, v []byte) error {
 		r, err := ledger.DecodeRequest(k, v)
 		if err == nil && r.Readmission == nil { // a move from PostgreSQL copies those too
@@ -35,7 +35,7 @@ func (w *waiting) load(t *bbolt.Tx) error {
 
 // flush rewrites the requests in the file if they have changed, and reports whether it wrote anything. It runs
 // in the transaction of Store.Flush.
-func (w *waiting) flush(t *tx) (some bool, err error) {
+func (w *enrollmentQueue) flush(t *tx) (some bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -44,13 +44,13 @@ func (w *waiting) flush(t *tx) (some bool, err error) {
 	}
 
 	w.dirty = false
-	t.undo = append(t.undo, func() {
+	t.onRollback = append(t.onRollback, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.dirty = true
 	})
 
-	t.clear(bucketEnrollment)
+	t.clearBucket(bucketEnrollment)
 	for r := range w.pending.All() {
 		if r.Decided {
 			continue
@@ -63,19 +63,19 @@ func (w *waiting) flush(t *tx) (some bool, err error) {
 
 // Enroll implements store.Enrollments.
 func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) error {
-	w := &s.waiting
+	w := &s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	table := &w.pending
 	if r.Readmission != nil {
-		table = &w.again
+		table = &w.readmissions
 	}
-	if table.Code(code) != nil {
+	if table.ByCode(code) != nil {
 		return store.ErrExists
 	}
-	if !table.Add(&enroll.Waiting{Request: r, Code: code, LastPollAt: r.At}) {
-		return store.ErrFull
+	if !table.Add(&enroll.PendingRequest{Request: r, Code: code, LastPollAt: r.At}) {
+		return store.ErrEnrollmentsFull
 	}
 
 	isRepeated := r.SealedRequest != nil || r.Readmission != nil // such requests must not keep the disk busy
@@ -85,11 +85,11 @@ func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) 
 
 // Readmissions implements store.Enrollments.
 func (s *Store) Readmissions(_ context.Context, now time.Time) (requests []wire.Readmission, _ error) {
-	w := &s.waiting
+	w := &s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for r := range w.again.All() {
-		if r.Waits(now) {
+	for r := range w.readmissions.All() {
+		if r.IsPending(now) {
 			requests = append(requests, *r.Readmission)
 		}
 	}
@@ -98,36 +98,36 @@ func (s *Store) Readmissions(_ context.Context, now time.Time) (requests []wire.
 
 // ImageRequests implements store.Enrollments.
 func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
-	return s.WithoutAdmitted(ctx, s.waiting.fromImages(now))
+	return s.WithoutAdmitted(ctx, s.enrollments.imageRequests(now))
 }
 
-func (w *waiting) fromImages(now time.Time) (requests []enroll.Request) {
+func (w *enrollmentQueue) imageRequests(now time.Time) (requests []enroll.Request) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for r := range w.pending.All() {
-		if r.SealedRequest != nil && r.Waits(now) {
+		if r.SealedRequest != nil && r.IsPending(now) {
 			requests = append(requests, r.Request)
 		}
 	}
 	return requests
 }
 
-// Waiting implements ledger.Tx.
-func (t *tx) Waiting(code secret.Digest, now time.Time) *enroll.Waiting {
-	w := &t.s.waiting
+// PinEnrollment implements ledger.Tx.
+func (t *tx) PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest {
+	w := &t.s.enrollments
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := w.pending.Code(code)
-	if r == nil || r.Decided || !r.Waits(now) {
+	r := w.pending.ByCode(code)
+	if r == nil || r.Decided || !r.IsPending(now) {
 		return nil
 	}
-	r.Looked = true
+	r.Viewed = true
 	return r
 }
 
-// Decided implements ledger.Tx. The machine learns the decision only after the transaction is committed.
-func (t *tx) Decided(r *enroll.Waiting) {
-	w := &t.s.waiting
+// RemoveEnrollment implements ledger.Tx. The machine learns the decision only after the transaction is committed.
+func (t *tx) RemoveEnrollment(r *enroll.PendingRequest) {
+	w := &t.s.enrollments
 	set := func(decided bool) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -135,27 +135,27 @@ func (t *tx) Decided(r *enroll.Waiting) {
 	}
 
 	set(true) // so that no later operation in this transaction finds the code
-	t.undo = append(t.undo, func() { set(false) })
-	t.inMemory(&w.mu, func() {
+	t.onRollback = append(t.onRollback, func() { set(false) })
+	t.updateAfterCommit(&w.mu, func() {
 		w.pending.Remove(r)
 	})
 	t.del(bucketEnrollment, []byte(r.Code.Hex()))
 }
 
 // Poll returns the status of a machine's enrollment request, identified by the digest of its poll secret.
-func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
-	if s.waiting.polled(poll, now) {
-		return store.Polled{}, nil
+func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.PollResult, error) {
+	if s.enrollments.recordPoll(poll, now) {
+		return store.PollResult{}, nil
 	}
-	return s.Collect(ctx, poll, now)
+	return s.TakeApproval(ctx, poll, now)
 }
 
-// polled records a poll. It reports whether the request is still undecided.
-func (w *waiting) polled(poll secret.Digest, now time.Time) bool {
+// recordPoll records a poll. It reports whether the request is still undecided.
+func (w *enrollmentQueue) recordPoll(poll secret.Digest, now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := w.pending.Poll(poll)
-	if r == nil || !r.Waits(now) {
+	r := w.pending.ByPoll(poll)
+	if r == nil || !r.IsPending(now) {
 		return false
 	}
 	r.LastPollAt = now
@@ -163,12 +163,12 @@ func (w *waiting) polled(poll secret.Digest, now time.Time) bool {
 }
 
 // expire removes the expired requests. The next flush removes them from the file.
-func (w *waiting) expire(now time.Time) {
+func (w *enrollmentQueue) expire(now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for r := range w.pending.All() {
-		w.dirty = w.dirty || !r.Waits(now)
+		w.dirty = w.dirty || !r.IsPending(now)
 	}
 	w.pending.Expire(now)
-	w.again.Expire(now)
+	w.readmissions.Expire(now)
 }

@@ -16,29 +16,29 @@ import (
 func (s *Store) query(sel store.Selection) index.Query {
 	// The page always exists, because the writer creates it before it indexes the machine.
 	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheckIn: func(slot uint32) int64 {
-		return (*s.pages.Load())[slot/perPage].at[slot%perPage].Load()
+		return (*s.checkInPages.Load())[slot/timesPerPage].times[slot%timesPerPage].Load()
 	}}
 }
 
 // FindMachines implements store.Lists.
 func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error) {
-	return s.listed.Find(ctx, s.query(sel), after, limit)
+	return s.listIndex.Find(ctx, s.query(sel), after, limit)
 }
 
 // MachineStats implements store.Lists.
 func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
-	return s.listed.MachineStats(ctx, s.query(sel), label)
+	return s.listIndex.MachineStats(ctx, s.query(sel), label)
 }
 
 // Labels implements store.Lists.
 func (s *Store) Labels(_ context.Context, prefix string, limit int) ([]string, error) {
-	return s.listed.Labels(prefix, limit), nil
+	return s.listIndex.Labels(prefix, limit), nil
 }
 
 // ReadMachines implements store.Lists.
 func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error {
 	epoch := s.Epoch()
-	for part := range slices.Chunk(keys, chunk) {
+	for part := range slices.Chunk(keys, rowsPerRead) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wi
 		}
 
 		for _, r := range rows {
-			if !sel.Selects(r, epoch) {
+			if !sel.Matches(r, epoch) {
 				continue
 			}
 			if err := f(r); err != nil {
@@ -75,7 +75,7 @@ func (s *Store) rowsAt(keys []wire.MachineSortKey) ([]*machine.Row, error) {
 			if err != nil {
 				return err
 			}
-			s.recall(r, slot)
+			s.fillFromMemory(r, slot)
 			rows = append(rows, r)
 		}
 

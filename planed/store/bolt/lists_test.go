@@ -19,11 +19,11 @@ import (
 func TestSearchSkipsOldAuditEntries(t *testing.T) {
 	var times auditTimes
 	for span, age := range []time.Duration{time.Hour, time.Hour, 0, time.Hour} {
-		times.noteRecord(string(bucketAudit),
-			ledger.EncodeEntry(audit.Link(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
+		times.recordFromBucket(string(bucketAudit),
+			ledger.EncodeEntry(audit.NextEntry(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
 	}
 	for from, want := range map[uint64]uint64{1: 2 * auditSpan, 2*auditSpan + 5: 2*auditSpan + 5, 3 * auditSpan: 4 * auditSpan} {
-		if got := times.skip(from, storetest.Base); got != want {
+		if got := times.skipOlderSpans(from, storetest.Base); got != want {
 			t.Errorf("from %d: got %d, want %d", from, got, want)
 		}
 	}
@@ -32,7 +32,7 @@ func TestSearchSkipsOldAuditEntries(t *testing.T) {
 func TestVerifyFindsLostPage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	verify := func() string {
-		s, err := Open(path, Options{Create: true, Offline: true, Unloaded: true})
+		s, err := Open(path, Options{Create: true, Offline: true, SkipLoad: true})
 		if err != nil {
 			t.Fatal(err)
 		}

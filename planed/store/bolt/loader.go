@@ -16,19 +16,19 @@ import (
 // file is read only once at startup. Several goroutines decode the rows. The result is valid only if the file is
 // undamaged and no other process writes to it before the store takes its exclusive lock.
 type loader struct {
-	store  *Store
-	commit uint64 // the last transaction ID at the time of validation, or 0 for a new file
+	store *Store
+	txID  uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
 	// pages holds one time per machine. While the rows are loaded, this is a placeholder: the issue time of the
 	// machine's credential, or 0 if the credential was never used. The finish method replaces it with the time of the
 	// last check-in.
-	pages []*page
-	used  slotSet
-	err   error // the first error from decoding a row
+	pages     []*checkInPage
+	usedSlots slotSet
+	err       error // the first error from decoding a row
 }
 
-// rowBatch holds copies of records, because the buffers passed to pageCheck.record are reused.
+// rowBatch holds copies of records, because the buffers passed to pageCheck.onRecord are reused.
 type rowBatch struct {
 	ids  []string
 	ends []int // the offset in "data" at which each record ends
@@ -51,8 +51,8 @@ func (l *loader) read() (err error) {
 	}
 
 	b := <-empty
-	pass := pageCheck{inFileOrder: !s.opts.Unloaded, record: func(bucket string, key, value []byte) {
-		if s.times.noteRecord(bucket, value); bucket != string(bucketMachine) {
+	pass := pageCheck{inFileOrder: !s.opts.SkipLoad, onRecord: func(bucket string, key, value []byte) {
+		if s.auditTimes.recordFromBucket(bucket, value); bucket != string(bucketMachine) {
 			return
 		}
 		b.data = append(b.data, value...)
@@ -63,7 +63,7 @@ func (l *loader) read() (err error) {
 		}
 	}}
 
-	s.listed.Fill(func() {
+	s.listIndex.Fill(func() {
 		var wg sync.WaitGroup
 		for range workers {
 			wg.Go(func() {
@@ -75,13 +75,13 @@ func (l *loader) read() (err error) {
 			})
 		}
 
-		err = pass.closedFile(s.path)
+		err = pass.validateClosedFile(s.path)
 		full <- b
 		close(full)
 		wg.Wait()
 	})
 
-	l.commit = pass.commit
+	l.txID = pass.txID
 	return err
 }
 
@@ -106,24 +106,24 @@ func (l *loader) decode(b *rowBatch) {
 			return
 		}
 
-		for len(l.pages) <= int(slot/perPage) {
-			l.pages = append(l.pages, &page{})
+		for len(l.pages) <= int(slot/timesPerPage) {
+			l.pages = append(l.pages, &checkInPage{})
 		}
 
-		if r.Credential.Proven {
-			l.pages[slot/perPage].at[slot%perPage].Store(r.IssuedAt.UnixMicro())
+		if r.Credential.EverAccepted {
+			l.pages[slot/timesPerPage].times[slot%timesPerPage].Store(r.IssuedAt.UnixMicro())
 		}
 
-		l.used.add(slot)
-		s.next = max(s.next, slot+1)
-		s.warm(r, slot)
-		s.count(r, 1)
+		l.usedSlots.add(slot)
+		s.nextSlot = max(s.nextSlot, slot+1)
+		s.cacheRow(r, slot)
+		s.adjustCounts(r, 1)
 	}
 }
 
-// unchanged returns an error if the file has been modified since it was validated.
-func (l *loader) unchanged(t *bbolt.Tx) error {
-	if l.commit != 0 && l.commit != uint64(t.ID()) {
+// checkUnchanged returns an error if the file has been modified since it was validated.
+func (l *loader) checkUnchanged(t *bbolt.Tx) error {
+	if l.txID != 0 && l.txID != uint64(t.ID()) {
 		return fmt.Errorf("cannot open the store: %w %s", ErrInUse, l.store.path)
 	}
 	return nil
@@ -132,25 +132,25 @@ func (l *loader) unchanged(t *bbolt.Tx) error {
 // finish adds the times of the last check-ins, and finds the free slots.
 func (l *loader) finish(t *bbolt.Tx) error {
 	s := l.store
-	var stored *page
-	for slot := range s.next {
-		if slot%perPage == 0 {
-			stored = &page{}
-			stored.decode(t.Bucket(bucketSeen).Get(pageKey(int(slot / perPage))))
+	var stored *checkInPage
+	for slot := range s.nextSlot {
+		if slot%timesPerPage == 0 {
+			stored = &checkInPage{}
+			stored.decode(t.Bucket(bucketSeen).Get(pageKey(int(slot / timesPerPage))))
 		}
 
-		switch at, seen := &l.pages[slot/perPage].at[slot%perPage], stored.at[slot%perPage].Load(); {
-		case !l.used.has(slot):
-			s.free = append(s.free, slot)
+		switch at, seen := &l.pages[slot/timesPerPage].times[slot%timesPerPage], stored.times[slot%timesPerPage].Load(); {
+		case !l.usedSlots.has(slot):
+			s.freeSlots = append(s.freeSlots, slot)
 		case seen != 0:
 			at.Store(seen)
 		case at.Load() != 0:
 			// The machine has checked in, but the time was lost in a crash. Estimate it as the later of the
 			// credential's issue time and the time when the plane was last known to be running.
-			at.Store(max(at.Load(), s.epochs.now.Alive.UnixMicro()))
+			at.Store(max(at.Load(), s.epochs.current.LastAliveAt.UnixMicro()))
 		}
 	}
 
-	s.pages.Store(new(l.pages))
+	s.checkInPages.Store(new(l.pages))
 	return l.err
 }

@@ -28,11 +28,11 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		key := secret.New("fm_").Digest()
 		a, err := s.Admit(ctx, machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: key}, now)
 		ok(err)
-		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Ask: &machine.Request{Kind: wire.RequestLogs}})
+		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Request: &machine.Request{Kind: wire.RequestLogs}})
 		ok(err)
 
 		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},
-			Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
+			RequestedAt: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 		if !errors.Is(err, want) {
 			t.Fatalf("got %v, want %v", err, want)
 		}
@@ -40,7 +40,9 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		return a.Row.ID
 	}
 
-	ok(s.do(ctx, func(t *tx) error { return t.did(t.Bucket([]byte(ledger.LogTexts)).SetSequence(store.MaxLogBytes - 3)) })) // room for one log
+	ok(s.submitAndWait(ctx, func(t *tx) error {
+		return t.recordWrite(t.Bucket([]byte(ledger.LogTexts)).SetSequence(store.MaxLogBytes - 3))
+	})) // room for one log
 	first := upload(nil)
 	upload(store.ErrLogsFull)
 	_, err := s.Edit(ctx, first, store.Change{By: storetest.Owner, At: now, Delete: true})

@@ -27,10 +27,10 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (store.CheckInResu
 // tryCheckInFastPath is the fast path for check-ins that do not modify the machine's row. It bypasses UpdateHot to avoid
 // allocating.
 func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool, error) {
-	sh, h := s.hot(c.Machine)
+	sh, h := s.lockHotRow(c.Machine)
 	defer sh.mu.Unlock()
 	if h == nil {
-		return store.CheckInResult{Validity: c.Presented.Judge(&machinecred.Nobody)}, true, nil
+		return store.CheckInResult{Validity: c.Presented.Validity(&machinecred.UnknownRow)}, true, nil
 	}
 	out, lazy, done, err := h.CheckIn(c)
 	s.applyLazyWrite(h.index, lazy, c.At)
@@ -42,33 +42,33 @@ func (s *Store) applyLazyWrite(index uint32, lazy ledger.LazyWrite, at time.Time
 	if lazy.UpdatesLastCheckIn {
 		s.setLastCheckIn(index, at)
 	}
-	for i, used := range lazy.Used {
+	for i, used := range lazy.UsedRetiring {
 		if used {
-			s.uses[i].used(index, at)
+			s.uses[i].recordUse(index, at)
 		}
 	}
 }
 
-// Known implements store.Machines. It takes the same time for known and unknown
+// KnowsCredential implements store.Machines. It takes the same time for known and unknown
 // machines.
-func (s *Store) Known(id string, by machine.Proof) bool {
-	sh, h := s.hot(id)
+func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) bool {
+	sh, h := s.lockHotRow(id)
 	defer sh.mu.Unlock()
-	row := &machinecred.Nobody
+	row := &machinecred.UnknownRow
 	if h != nil {
 		row = &h.Credential
 	}
-	return by.Judge(row) != machinecred.Unknown
+	return by.Validity(row) != machinecred.Unknown
 }
 
-// recall fills in the fields of r that are kept in memory instead of in the stored record.
-func (s *Store) recall(r *machine.Row, index uint32) {
+// fillFromMemory fills in the fields of r that are kept in memory instead of in the stored record.
+func (s *Store) fillFromMemory(r *machine.Row, index uint32) {
 	r.LastCheckIn = s.lastCheckIn(index)
-	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].of(index), s.uses[1].of(index), s.uses[2].of(index)
-	sh, h := s.hot(r.ID)
+	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].forSlot(index), s.uses[1].forSlot(index), s.uses[2].forSlot(index)
+	sh, h := s.lockHotRow(r.ID)
 	defer sh.mu.Unlock()
 	if h != nil {
-		h.Recall(r)
+		h.FillRow(r)
 	}
 }
 
@@ -81,7 +81,7 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 	r, index, err := ledger.DecodeMachine(id, v)
 	if err == nil {
 		t.slot = index
-		t.s.recall(r, index)
+		t.s.fillFromMemory(r, index)
 	}
 	return r, err
 }
@@ -98,7 +98,7 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.s.recall(r, index)
+		t.s.fillFromMemory(r, index)
 		rows[id] = r
 	}
 
@@ -109,32 +109,32 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 func (t *tx) PutMachine(r *machine.Row) {
 	index := t.slot
 	t.put(bucketMachine, []byte(r.ID), ledger.EncodeMachine(r, index))
-	t.after = append(t.after, func() { t.s.warm(r, index) })
+	t.afterCommit = append(t.afterCommit, func() { t.s.cacheRow(r, index) })
 }
 
-// Late implements ledger.Tx. It compares sequence numbers in the order in which the writer runs operations.
-func (t *tx) Late(id string, mark wire.CheckHeader) bool {
-	sh, h := t.s.hot(id)
+// IsOutOfOrder implements ledger.Tx. It compares sequence numbers in the order in which the writer runs operations.
+func (t *tx) IsOutOfOrder(id string, mark wire.CheckHeader) bool {
+	sh, h := t.s.lockHotRow(id)
 	defer sh.mu.Unlock()
-	return h != nil && h.Sequence.Late(mark.Instance, mark.Seq)
+	return h != nil && h.Sequence.ObserveLate(mark.Instance, mark.Seq)
 }
 
 // WriteLazily implements ledger.Tx.
 func (t *tx) WriteLazily(_ string, lazy ledger.LazyWrite, at time.Time) {
 	index := t.slot
-	t.after = append(t.after, func() { t.s.applyLazyWrite(index, lazy, at) })
+	t.afterCommit = append(t.afterCommit, func() { t.s.applyLazyWrite(index, lazy, at) })
 }
 
 // CountDeletion implements ledger.Tx.
 func (t *tx) CountDeletion() {
-	t.after = append(t.after, func() {
-		t.s.living.Add(-1)
+	t.afterCommit = append(t.afterCommit, func() {
+		t.s.machineCount.Add(-1)
 		t.s.tombstones.Add(1)
 	})
 }
 
-// Owns reports whether a person owns a machine that is not deleted.
-func (t *tx) Owns(person string) (bool, error) {
+// OwnsMachines reports whether a person owns a machine that is not deleted.
+func (t *tx) OwnsMachines(person string) (bool, error) {
 	hint := []byte(`"owner":` + strconv.Quote(person))
 	found := false
 	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
@@ -151,25 +151,25 @@ func (t *tx) Owns(person string) (bool, error) {
 // AddMachine implements ledger.Tx.
 func (t *tx) AddMachine(r *machine.Row) {
 	s := t.s
-	index := t.allocate()
+	index := t.allocateSlot()
 	t.put(bucketMachine, []byte(r.ID), ledger.EncodeMachine(r, index))
 	t.put(bucketInstallation, []byte(r.Installation.Hex()), []byte(r.ID))
-	t.after = append(t.after, func() {
+	t.afterCommit = append(t.afterCommit, func() {
 		for i := range s.uses {
-			s.uses[i].forget(index)
+			s.uses[i].clearSlot(index)
 		}
-		s.warm(r, index)
-		s.count(r, 1)
+		s.cacheRow(r, index)
+		s.adjustCounts(r, 1)
 	})
 }
 
 // CountMachines implements store.Machines.
-func (s *Store) CountMachines() int { return int(s.living.Load()) }
+func (s *Store) CountMachines() int { return int(s.machineCount.Load()) }
 
-// chunk is how many rows EachMachine reads per transaction. The rows are buffered so that a slow client cannot
+// rowsPerRead is how many rows EachMachine reads per transaction. The rows are buffered so that a slow client cannot
 // hold a transaction open, which would keep bbolt from reusing freed pages. The number is small because a row
 // can take 64 KB and many clients can be reading at once.
-const chunk = 64
+const rowsPerRead = 64
 
 // EachMachine calls f for every machine that is not deleted.
 func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) error {
@@ -179,7 +179,7 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 			return err
 		}
 
-		rows := make([]*machine.Row, 0, chunk)
+		rows := make([]*machine.Row, 0, rowsPerRead)
 		more := false
 		err := s.db.View(func(t *bbolt.Tx) error {
 			c := t.Bucket(bucketMachine).Cursor()
@@ -189,7 +189,7 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 			}
 
 			for n := 0; k != nil; k, v = c.Next() {
-				if n == chunk {
+				if n == rowsPerRead {
 					from, more = append([]byte(nil), k...), true
 					return nil
 				}
@@ -201,7 +201,7 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 				}
 
 				if r.Deleted == nil {
-					s.recall(r, index)
+					s.fillFromMemory(r, index)
 					rows = append(rows, r)
 				}
 			}

@@ -16,7 +16,7 @@ import (
 // Stats implements store.Maintenance.
 func (s *Store) Stats() store.Stats {
 	st := store.Stats{Machines: s.CountMachines(), Tombstones: int(s.tombstones.Load()), Queued: len(s.queue),
-		AuditEntries: s.entries.Load(), AuditBytes: max(0, s.logged.Load())}
+		AuditEntries: s.auditEntries.Load(), AuditBytes: max(0, s.auditBytes.Load())}
 	s.db.View(func(t *bbolt.Tx) error {
 		st.SizeBytes, st.Persons, st.Tokens = t.Size(), t.Bucket(bucketPerson).Stats().KeyN, t.Bucket(bucketToken).Stats().KeyN
 		return nil
@@ -60,12 +60,12 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		problems, more = nil, 0
 		// bbolt's own consistency check finds the same faults, but needs far more memory for each page.
 		var pages pageCheck
-		if unreadable = pages.fileOf(s.db); unreadable != nil {
+		if unreadable = pages.validateOpenDB(s.db); unreadable != nil {
 			return nil
 		}
 
-		for id := 2; id < len(pages.taken); id++ { // the first two pages are the meta pages
-			if !pages.taken[id] {
+		for id := 2; id < len(pages.usedPages); id++ { // the first two pages are the meta pages
+			if !pages.usedPages[id] {
 				say("file: page %d is neither used nor free", id)
 			}
 		}
@@ -100,7 +100,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 				return nil
 			}
 
-			next, err := audit.Next(head, e)
+			next, err := audit.VerifyNext(head, e)
 			if err != nil {
 				say("%s", err)
 				next = audit.Head(e)
@@ -175,12 +175,12 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 // prune removes expired sessions, invitations, tokens and logs, and tombstones whose credential
 // has not been presented for a long time.
 func (s *Store) prune(ctx context.Context, now time.Time) {
-	if !s.opts.Clock.Trusts(now) {
+	if !s.opts.Clock.TrustsClock(now) {
 		return
 	}
 
-	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
-		gone, err := s.forgotten(t, now)
+	s.submitAndWait(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
+		gone, err := s.expiredTombstones(t, now)
 		if err != nil {
 			return err
 		}
@@ -188,25 +188,25 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 			t.del(bucketMachine, []byte(id))
 			// Leave the row's index unused until the store is reopened, because an in-flight check-in could still
 			// write its timestamp at that index.
-			t.after = append(t.after, func() { s.cool(id); s.tombstones.Add(-1) })
+			t.afterCommit = append(t.afterCommit, func() { s.evictRow(id); s.tombstones.Add(-1) })
 		}
 		return nil
 	})
 
-	s.waiting.expire(now)
+	s.enrollments.expire(now)
 	s.Expire(ctx, now)
 }
 
-// forgotten returns the tombstones that are old enough to drop. It finds the candidates in memory,
+// expiredTombstones returns the tombstones that are old enough to drop. It finds the candidates in memory,
 // because reading all rows would hold up the writer.
-func (s *Store) forgotten(t *tx, now time.Time) (gone []string, err error) {
-	old := func(at time.Time) bool { return now.Sub(at) > s.opts.TombstonesFor }
+func (s *Store) expiredTombstones(t *tx, now time.Time) (gone []string, err error) {
+	old := func(at time.Time) bool { return now.Sub(at) > s.opts.TombstoneTTL }
 	var silent []string
-	for i := 0; i < shards && s.tombstones.Load() > 0; i++ {
+	for i := 0; i < numShards && s.tombstones.Load() > 0; i++ {
 		sh := &s.shards[i]
 		sh.mu.Lock()
-		for k, at := range sh.at {
-			if h := &sh.slabs[at/perSlab][at%perSlab]; h.Credential.Deleted && old(s.lastCheckIn(h.index)) {
+		for k, at := range sh.positionByKey {
+			if h := &sh.slabs[at/rowsPerSlab][at%rowsPerSlab]; h.Credential.Deleted && old(s.lastCheckIn(h.index)) {
 				silent = append(silent, idOf(k))
 			}
 		}

@@ -17,12 +17,12 @@ const formatFence = 1000
 // metaFence is the key of the fence token, which identifies the run of planed migrate that fenced the file.
 var metaFence = []byte("fence")
 
-// ErrFenced is the error for opening a fenced file without Options.Fenced or Options.Backup.
+// ErrFenced is the error for opening a fenced file without Options.AllowFenced or Options.Backup.
 var ErrFenced = errors.New("the store has moved from this file to PostgreSQL")
 
-// FenceOf returns a file's fence token, or "" if the file is not fenced.
-func FenceOf(path string) (token string, err error) {
-	if err := new(pageCheck).closedFile(path); err != nil {
+// ReadFenceToken returns a file's fence token, or "" if the file is not fenced.
+func ReadFenceToken(path string) (token string, err error) {
+	if err := new(pageCheck).validateClosedFile(path); err != nil {
 		return "", err
 	}
 	db, err := openFile(path, true)
@@ -30,13 +30,13 @@ func FenceOf(path string) (token string, err error) {
 		return "", err
 	}
 	defer db.Close()
-	return tokenOf(db), nil
+	return fenceTokenOf(db), nil
 }
 
-// Token is like FenceOf, for an open store.
-func (s *Store) Token() string { return tokenOf(s.db) }
+// FenceToken is like ReadFenceToken, for an open store.
+func (s *Store) FenceToken() string { return fenceTokenOf(s.db) }
 
-func tokenOf(db *bbolt.DB) (token string) {
+func fenceTokenOf(db *bbolt.DB) (token string) {
 	db.View(func(t *bbolt.Tx) error {
 		if meta := t.Bucket(bucketMeta); meta != nil {
 			token = string(meta.Get(metaFence))
@@ -67,7 +67,7 @@ func (t *tx) fence(token string) error {
 func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	return s.db.View(func(raw *bbolt.Tx) error {
 		t := &tx{Tx: raw, s: s}
-		if err := ledger.DumpFacts(t, wordAt(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
+		if err := ledger.DumpFacts(t, uint64At(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
 			return err
 		}
 
@@ -80,7 +80,7 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 					if err != nil {
 						return err
 					}
-					item.Value, item.LastCheckIn = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
+					item.Value, item.LastCheckIn = ledger.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
 				}
 
 				if err := ctx.Err(); err != nil {
@@ -98,8 +98,8 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	})
 }
 
-// wordAt returns the nth 64-bit number of b, or 0 if b is too short.
-func wordAt(b []byte, n int) uint64 {
+// uint64At returns the nth 64-bit number of b, or 0 if b is too short.
+func uint64At(b []byte, n int) uint64 {
 	if len(b) < 8*n+8 {
 		return 0
 	}
@@ -108,7 +108,7 @@ func wordAt(b []byte, n int) uint64 {
 
 // Build writes a dump to a file that is empty or does not exist, and fences the file with the token.
 func Build(ctx context.Context, path, token string, from ledger.Dump) (err error) {
-	s, err := Open(path, Options{Create: true, Offline: true, Unloaded: true})
+	s, err := Open(path, Options{Create: true, Offline: true, SkipLoad: true})
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 					return err
 				}
 			}
-			b.putLogged()
+			b.putAuditSize()
 			return b.fence(token)
 		})
 	})
@@ -132,7 +132,7 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 // builder holds the state that Build carries from one transaction to the next.
 type builder struct {
 	tx
-	seen []byte // the page of last check-in times that is being filled
+	checkInPage []byte // the page of last check-in times that is being filled
 }
 
 func (b *builder) add(item ledger.Item) error {
@@ -143,24 +143,24 @@ func (b *builder) add(item ledger.Item) error {
 		case key == ledger.FactPruned:
 			b.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
 		case key != ledger.FactAlive:
-			b.SetCounter(ledger.Table(key), wordAt(item.Value, 0))
+			b.SetCounter(ledger.Table(key), uint64At(item.Value, 0))
 			return b.err
-		case wordAt(item.Value, 0) == 0:
+		case uint64At(item.Value, 0) == 0:
 			return nil
 		}
 	case ledger.Audit:
-		b.head.Seq, b.logged = wordAt(item.Key, 0), b.logged+int64(len(item.Value))
+		b.auditHead.Seq, b.auditBytes = uint64At(item.Key, 0), b.auditBytes+int64(len(item.Value))
 	case ledger.Machines:
 		r, _, err := ledger.DecodeMachine(string(item.Key), item.Value)
 		if err != nil {
 			return err
 		}
-		slot := b.allocate()
-		if slot%perPage == 0 {
-			b.seen = make([]byte, 8*perPage)
+		slot := b.allocateSlot()
+		if slot%timesPerPage == 0 {
+			b.checkInPage = make([]byte, 8*timesPerPage)
 		}
-		binary.BigEndian.PutUint64(b.seen[8*(slot%perPage):], uint64(item.LastCheckIn))
-		b.put(bucketSeen, pageKey(int(slot/perPage)), b.seen)
+		binary.BigEndian.PutUint64(b.checkInPage[8*(slot%timesPerPage):], uint64(item.LastCheckIn))
+		b.put(bucketSeen, pageKey(int(slot/timesPerPage)), b.checkInPage)
 		item.Value = ledger.EncodeMachine(r, slot)
 	}
 

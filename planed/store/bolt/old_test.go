@@ -87,7 +87,7 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 		t.Fatalf(`Machine: got %+v, error %v; want Owner = "mo", Name = "box" and no error`, m, err)
 	}
 
-	by := machine.By{Actor: "person:dana", Person: "dana", Owner: true, Session: secret.FromString("fs_dana").Digest()}
+	by := machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true, Session: secret.FromString("fs_dana").Digest()}
 	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, Name: "mo", Lock: true}); err != nil || did.Sessions != 1 || len(did.Tokens) != 1 {
 		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
 	}
@@ -137,7 +137,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	ctx := t.Context()
 
 	const id = "m_rght2xwcprzortycik7mfmcnxm"
-	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.Gate != 0 || m.Credential.Next.IsZero() {
+	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.GateVersion != 0 || m.Credential.Next.IsZero() {
 		t.Fatalf("Machine: got %+v, error %v; want the machine old with its staged credential and no gate version", m, err)
 	}
 
@@ -148,20 +148,20 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 
 	steer := func(f func(*rotation.State) ([]audit.Event, error)) {
 		t.Helper()
-		if _, err := s.Steer(ctx, wire.MaterialGate, secret.Digest{}, f); err != nil {
+		if _, err := s.UpdateRotation(ctx, wire.MaterialGate, secret.Digest{}, f); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	first := rotation.Holding{Version: 1, Digest: secret.FromString("fg_first").Digest()}
+	first := rotation.VersionDigest{Version: 1, Digest: secret.FromString("fg_first").Digest()}
 	steer(func(st *rotation.State) ([]audit.Event, error) { return st.Adopt(first, nil, now) })
 	steer(func(st *rotation.State) ([]audit.Event, error) {
-		return st.Start(rotation.Begin{By: "person:dana"}, now)
+		return st.Start(rotation.StartRequest{By: "person:dana"}, now)
 	})
 
-	tally, _ := s.Tally(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
-	if tally.Moved != 0 || tally.Behind != tally.All || tally.All < 2 {
-		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.All)
+	tally, _ := s.TallyMachines(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
+	if tally.Moved != 0 || tally.Behind != tally.Total || tally.Total < 2 {
+		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.Total)
 	}
 
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
@@ -203,7 +203,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		},
 		ProbedAt: at(12, 0),
 	}
-	if !reflect.DeepEqual(r.Reported, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
+	if !reflect.DeepEqual(r.Reported, want) || r.Versions != (machine.MaterialVersions{URL: 2, Trust: 1}) {
 		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.Versions)
 	}
 }
@@ -219,7 +219,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 		}
 
 		_, err = s.Admit(t.Context(), machine.Admission{
-			By:           machine.By{Actor: "person:dana", Person: "dana"},
+			By:           machine.Requester{Actor: "person:dana", Person: "dana"},
 			Installation: secret.New("").Digest(),
 			Credential:   secret.New("").Digest(),
 		}, time.Now())
@@ -252,7 +252,7 @@ func TestSizeOfOldAuditLogIsEstimated(t *testing.T) {
 	s := open(t, path, Options{Create: true})
 	for range 5 {
 		_, err := s.Admit(t.Context(), machine.Admission{
-			By:           machine.By{Actor: "person:dana", Person: "dana"},
+			By:           machine.Requester{Actor: "person:dana", Person: "dana"},
 			Installation: secret.New("").Digest(),
 			Credential:   secret.New("").Digest(),
 		}, time.Now())
@@ -268,7 +268,7 @@ func TestSizeOfOldAuditLogIsEstimated(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Delete(metaLogged) })
+	err = db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Delete(metaAuditSize) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}

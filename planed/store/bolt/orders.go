@@ -11,21 +11,21 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// orders is the in-memory state for all orders. The per-machine part that check-ins need is in ledger.Hot.
-type orders struct {
-	mu      sync.Mutex
-	renewed map[uint64]time.Time // order number → when the machine last confirmed that it holds the order
-	counts  store.OrderCounts
-	bytes   map[string]int64 // size of the unfinished orders of each submitter
+// orderCache is the in-memory state for all orders. The per-machine part that check-ins need is in ledger.Hot.
+type orderCache struct {
+	mu               sync.Mutex
+	renewedAt        map[uint64]time.Time // order number → when the machine last confirmed that it holds the order
+	counts           store.OrderCounts
+	bytesBySubmitter map[string]int64 // size of the unfinished orders of each submitter
 }
 
 // loadOrders builds the in-memory order state from the file.
 func (s *Store) loadOrders(t *bbolt.Tx) error {
-	s.orders.renewed, s.orders.bytes = map[uint64]time.Time{}, map[string]int64{}
+	s.orders.renewedAt, s.orders.bytesBySubmitter = map[uint64]time.Time{}, map[string]int64{}
 	queued := map[string]bool{}
-	err := ledger.EachOpen(s.reader(t), "", func(machine string, e order.Entry) error {
+	err := ledger.EachOpenOrder(s.reader(t), "", func(machine string, e order.QueueEntry) error {
 		queued[machine] = true
-		s.orders.bytes[e.Submitter] += e.Size
+		s.orders.bytesBySubmitter[e.Submitter] += e.Size
 		s.orders.counts.Bytes += e.Size
 		return nil
 	})
@@ -45,23 +45,23 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 
 		for _, e := range queue {
 			if at := e.Extra.RenewedAt; !at.IsZero() {
-				s.orders.renewed[e.Number] = at
+				s.orders.renewedAt[e.Number] = at
 			}
 		}
 
-		summary, err := ledger.Summarize(s.reader(t), machine, queue)
+		summary, err := ledger.SummarizeWithRecalls(s.reader(t), machine, queue)
 		if err != nil {
 			return err
 		}
-		s.warmOrders(machine, summary)
+		s.cacheQueueSummary(machine, summary)
 	}
 
 	return nil
 }
 
-// warmOrders updates the in-memory summary of a machine's order queue after the queue has changed.
-func (s *Store) warmOrders(machine string, q ledger.Queued) {
-	sh, h := s.hot(machine)
+// cacheQueueSummary updates the in-memory summary of a machine's order queue after the queue has changed.
+func (s *Store) cacheQueueSummary(machine string, q ledger.QueueSummary) {
+	sh, h := s.lockHotRow(machine)
 	defer sh.mu.Unlock()
 	if h == nil {
 		return
@@ -73,13 +73,13 @@ func (s *Store) warmOrders(machine string, q ledger.Queued) {
 	h.Orders = q
 }
 
-// Hold implements ledger.Tx.
-func (t *tx) Hold(submitter string, size int64) {
-	if t.usage == nil {
-		t.usage = map[string]int64{}
-		t.after = append(t.after, func() { t.s.keepUsage(t.usage) })
+// AdjustUsage implements ledger.Tx.
+func (t *tx) AdjustUsage(submitter string, size int64) {
+	if t.usageDelta == nil {
+		t.usageDelta = map[string]int64{}
+		t.afterCommit = append(t.afterCommit, func() { t.s.applyUsageChanges(t.usageDelta) })
 	}
-	t.usage[submitter] += size
+	t.usageDelta[submitter] += size
 }
 
 // Usage implements ledger.Tx.
@@ -87,20 +87,20 @@ func (t *tx) Usage(submitter string) order.Usage {
 	s := t.s
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
-	h := order.Usage{Plane: s.orders.counts.Bytes, Submitter: s.orders.bytes[submitter] + t.usage[submitter]}
-	for _, n := range t.usage {
-		h.Plane += n
+	h := order.Usage{PlaneBytes: s.orders.counts.Bytes, SubmitterBytes: s.orders.bytesBySubmitter[submitter] + t.usageDelta[submitter]}
+	for _, n := range t.usageDelta {
+		h.PlaneBytes += n
 	}
 	return h
 }
 
-func (s *Store) keepUsage(changes map[string]int64) {
+func (s *Store) applyUsageChanges(changes map[string]int64) {
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
 	for submitter, n := range changes {
 		s.orders.counts.Bytes += n
-		if s.orders.bytes[submitter] += n; s.orders.bytes[submitter] == 0 {
-			delete(s.orders.bytes, submitter)
+		if s.orders.bytesBySubmitter[submitter] += n; s.orders.bytesBySubmitter[submitter] == 0 {
+			delete(s.orders.bytesBySubmitter, submitter)
 		}
 	}
 }
@@ -112,25 +112,25 @@ func (s *Store) CountOrders() store.OrderCounts {
 	return s.orders.counts
 }
 
-// Requeue implements ledger.Tx.
-func (t *tx) Requeue(machine string, q ledger.Queued) {
-	t.after = append(t.after, func() { t.s.warmOrders(machine, q) })
+// SetQueueSummary implements ledger.Tx.
+func (t *tx) SetQueueSummary(machine string, q ledger.QueueSummary) {
+	t.afterCommit = append(t.afterCommit, func() { t.s.cacheQueueSummary(machine, q) })
 }
 
-// Renew implements ledger.Tx.
-func (t *tx) Renew(number uint64, at time.Time) {
-	t.inMemory(&t.s.orders.mu, func() {
+// SetRenewedAt implements ledger.Tx.
+func (t *tx) SetRenewedAt(number uint64, at time.Time) {
+	t.updateAfterCommit(&t.s.orders.mu, func() {
 		if at.IsZero() {
-			delete(t.s.orders.renewed, number)
+			delete(t.s.orders.renewedAt, number)
 		} else {
-			t.s.orders.renewed[number] = at
+			t.s.orders.renewedAt[number] = at
 		}
 	})
 }
 
-// Renewed implements ledger.Reader.
-func (t *tx) Renewed(number uint64) time.Time {
+// RenewedAt implements ledger.Reader.
+func (t *tx) RenewedAt(number uint64) time.Time {
 	t.s.orders.mu.Lock()
 	defer t.s.orders.mu.Unlock()
-	return t.s.orders.renewed[number]
+	return t.s.orders.renewedAt[number]
 }

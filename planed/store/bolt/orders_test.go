@@ -32,8 +32,8 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 		t.Fatal(err)
 	}
 
-	s = open(t, path, Options{Offline: true, Backup: true, Now: clock})
-	if v, err := s.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 2 {
+	s = open(t, path, Options{Offline: true, AllowBackup: true, Now: clock})
+	if v, err := s.ConvertToLive(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 2 {
 		t.Fatalf("Unmark: got %+v, error %v; want Orders = 2 and no error", v, err)
 	}
 
@@ -123,7 +123,7 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 			t.Errorf("after the expiry, the order is %s, and the store counts %+v", got, n)
 		}
 
-		time.Sleep(order.KeptFor - 3*time.Hour)
+		time.Sleep(order.Retention - 3*time.Hour)
 		if got := state(); got != wire.OrderExpired {
 			t.Errorf("the record is gone too early: %q", got)
 		}

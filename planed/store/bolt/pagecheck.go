@@ -41,32 +41,32 @@ const (
 type pageCheck struct {
 	file           io.ReaderAt
 	size, pageSize uint64 // in bytes
-	// The "record" callback runs for each readable value, and "gap" for each unreadable part. Either can be nil.
-	record func(bucket string, key, value []byte)
-	gap    func(bucket string)
+	// onRecord runs for each readable value, and onUnreadable for each unreadable part. Either can be nil.
+	onRecord     func(bucket string, key, value []byte)
+	onUnreadable func(bucket string)
 	// If inFileOrder is set, records are visited by file offset rather than by key. This is much faster if the file
 	// is not in the page cache, but needs about 100 bytes of memory for each page.
 	inFileOrder bool
-	later       []*postponed
+	postponed   []*postponedLeaf
 
-	problem    string           // the first problem found, or ""
-	commit     uint64           // the number of the last transaction in the file
-	lostHeader bool             // one of the two meta pages is unreadable, possibly the newer one
-	taken      []bool           // whether each page is accounted for, indexed by page number
-	buffers    [maxDepth][]byte // one for each level of the tree
+	problem      string           // the first problem found, or ""
+	txID         uint64           // the number of the last transaction in the file
+	metaPageLost bool             // one of the two meta pages is unreadable, possibly the newer one
+	usedPages    []bool           // whether each page is accounted for, indexed by page number
+	buffers      [maxDepth][]byte // one for each level of the tree
 }
 
 // subtree tracks the progress of validating one bucket.
 type subtree struct {
-	name  string // the bucket's name, or "" for the root bucket
-	last  []byte // the most recent leaf key
-	floor []byte // the most recent branch key, a lower bound for the keys that follow
+	name       string // the bucket's name, or "" for the root bucket
+	lastKey    []byte // the most recent leaf key
+	lowerBound []byte // the most recent branch key, a lower bound for the keys that follow
 
-	leafDepth int        // the depth of the first leaf, or 0 before it is read
-	open      *postponed // the leaf most recently queued for sweep; the next branch key is its upper bound
+	leafDepth     int            // the depth of the first leaf, or 0 before it is read
+	lastPostponed *postponedLeaf // the leaf most recently queued for sweep; the next branch key is its upper bound
 }
 
-func (s *pageCheck) found(format string, args ...any) {
+func (s *pageCheck) reportProblem(format string, args ...any) {
 	if s.problem == "" {
 		s.problem = fmt.Sprintf(format, args...)
 	}
@@ -75,21 +75,21 @@ func (s *pageCheck) found(format string, args ...any) {
 func (s *pageCheck) run() {
 	meta := s.newestMeta()
 	if meta == nil {
-		s.found("its header is unreadable")
+		s.reportProblem("its header is unreadable")
 		return
 	}
 
 	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
 	if pages > s.size/s.pageSize {
-		s.found("it contains only %d of %d bytes", s.size, pages*s.pageSize)
+		s.reportProblem("it contains only %d of %d bytes", s.size, pages*s.pageSize)
 	}
 
-	s.taken = make([]bool, min(pages, s.size/s.pageSize))
-	s.commit = u64(meta[48:])
+	s.usedPages = make([]bool, min(pages, s.size/s.pageSize))
+	s.txID = u64(meta[48:])
 	s.walk(&subtree{}, root, 0)
-	s.sweep()
-	if freelist != noFreelist && !s.takeFree(s.page(freelist, 0)) {
-		s.found("the list of free pages is wrong")
+	s.readPostponed()
+	if freelist != noFreelist && !s.markFreelist(s.readPage(freelist, 0)) {
+		s.reportProblem("the list of free pages is wrong")
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *pageCheck) newestMeta() (newest []byte) {
 		meta, sum := b[headerSize:], fnv.New64a()
 		sum.Write(meta[:metaSize-8])
 		if err != nil || sum.Sum64() != u64(meta[metaSize-8:]) {
-			s.lostHeader = true
+			s.metaPageLost = true
 		} else if newest == nil || u64(meta[48:]) > u64(newest[48:]) {
 			newest = meta
 		}
@@ -111,32 +111,32 @@ func (s *pageCheck) newestMeta() (newest []byte) {
 	return newest
 }
 
-// take marks a page as used. It returns false if the page does not exist or is used already.
-func (s *pageCheck) take(id uint64) bool {
-	if id < 2 || id >= uint64(len(s.taken)) || s.taken[id] {
+// markUsed marks a page as used. It returns false if the page does not exist or is used already.
+func (s *pageCheck) markUsed(id uint64) bool {
+	if id < 2 || id >= uint64(len(s.usedPages)) || s.usedPages[id] {
 		return false
 	}
-	s.taken[id] = true
+	s.usedPages[id] = true
 	return true
 }
 
-// page reads a page and its overflow pages, and marks them as used. It returns nil if that fails.
-func (s *pageCheck) page(id uint64, depth int) []byte {
+// readPage reads a page and its overflow pages, and marks them as used. It returns nil if that fails.
+func (s *pageCheck) readPage(id uint64, depth int) []byte {
 	if depth >= maxDepth {
 		return nil
 	}
 
 	b := s.buffers[depth][:0]
 	for n := uint64(0); n == 0 || n <= u32(b[12:]); n++ {
-		if !s.take(id + n) {
+		if !s.markUsed(id + n) {
 			return nil
 		}
 		b = slices.Grow(b, int(s.pageSize))[:(n+1)*s.pageSize]
 		if _, err := s.file.ReadAt(b[n*s.pageSize:], int64((id+n)*s.pageSize)); err != nil {
-			s.found("%s", err)
+			s.reportProblem("%s", err)
 			return nil
 		}
-		if u64(b) != id || id+u32(b[12:]) >= uint64(len(s.taken)) {
+		if u64(b) != id || id+u32(b[12:]) >= uint64(len(s.usedPages)) {
 			return nil
 		}
 	}
@@ -145,7 +145,7 @@ func (s *pageCheck) page(id uint64, depth int) []byte {
 	return b
 }
 
-func (s *pageCheck) takeFree(page []byte) bool {
+func (s *pageCheck) markFreelist(page []byte) bool {
 	if page == nil || u16(page[8:]) != freelistPage {
 		return false
 	}
@@ -156,7 +156,7 @@ func (s *pageCheck) takeFree(page []byte) bool {
 	}
 
 	for ; count > 0; count, ids = count-1, ids[8:] {
-		if len(ids) < 8 || !s.take(u64(ids)) {
+		if len(ids) < 8 || !s.markUsed(u64(ids)) {
 			return false
 		}
 	}
@@ -166,24 +166,24 @@ func (s *pageCheck) takeFree(page []byte) bool {
 
 // walk reads a page and all pages below it. It continues after damage.
 func (s *pageCheck) walk(t *subtree, id uint64, depth int) {
-	if page := s.page(id, depth); !s.branch(t, page, depth) && !s.leaf(t, page, depth) {
-		s.lost(t, fmt.Sprintf("page %d", id))
+	if page := s.readPage(id, depth); !s.walkBranch(t, page, depth) && !s.walkLeaf(t, page, depth) {
+		s.reportUnreadable(t, fmt.Sprintf("page %d", id))
 	}
 }
 
-func (s *pageCheck) lost(t *subtree, part string) {
+func (s *pageCheck) reportUnreadable(t *subtree, part string) {
 	if t.name != "" {
 		part += fmt.Sprintf(" of the table %.40q", t.name)
 	}
-	s.found("%s is unreadable", part)
-	if s.gap != nil {
-		s.gap(t.name)
+	s.reportProblem("%s is unreadable", part)
+	if s.onUnreadable != nil {
+		s.onUnreadable(t.name)
 	}
 }
 
-// elements returns the number of elements in a page. ok is false unless the page is a valid page of the given
+// elementCount returns the number of elements in a page. ok is false unless the page is a valid page of the given
 // kind.
-func elements(page []byte, kind uint64) (count uint64, ok bool) {
+func elementCount(page []byte, kind uint64) (count uint64, ok bool) {
 	if len(page) < headerSize || u16(page[8:]) != kind {
 		return 0, false
 	}
@@ -191,15 +191,15 @@ func elements(page []byte, kind uint64) (count uint64, ok bool) {
 	return count, (1+count)*headerSize <= uint64(len(page))
 }
 
-func (s *pageCheck) branch(t *subtree, page []byte, depth int) bool {
-	count, ok := elements(page, branchPage)
+func (s *pageCheck) walkBranch(t *subtree, page []byte, depth int) bool {
+	count, ok := elementCount(page, branchPage)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
 		start, end := u32(e), u32(e)+u32(e[4:])
-		if end > uint64(len(e)) || !t.follows(e[start:end]) {
+		if end > uint64(len(e)) || !t.isInOrder(e[start:end]) {
 			return false
 		}
-		t.floor = append(t.floor[:0], e[start:end]...)
+		t.lowerBound = append(t.lowerBound[:0], e[start:end]...)
 		if child := u64(e[8:]); !s.postpone(t, child, depth+1) {
 			s.walk(t, child, depth+1)
 		}
@@ -208,47 +208,47 @@ func (s *pageCheck) branch(t *subtree, page []byte, depth int) bool {
 	return ok && count > 0
 }
 
-func (s *pageCheck) leaf(t *subtree, page []byte, depth int) bool {
-	count, ok := elements(page, leafPage)
+func (s *pageCheck) walkLeaf(t *subtree, page []byte, depth int) bool {
+	count, ok := elementCount(page, leafPage)
 	t.leafDepth = cmp.Or(t.leafDepth, depth)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
 		start := u32(e[4:])
 		middle := start + u32(e[8:])
 		end := middle + u32(e[12:])
-		if end > uint64(len(e)) || !t.follows(e[start:middle]) {
+		if end > uint64(len(e)) || !t.isInOrder(e[start:middle]) {
 			return false
 		}
 
-		t.last = append(t.last[:0], e[start:middle]...)
+		t.lastKey = append(t.lastKey[:0], e[start:middle]...)
 		switch value := e[middle:end]; {
 		case u32(e)&bucketElement != 0:
-			s.bucket(&subtree{name: string(t.last)}, value, depth+1)
+			s.walkBucket(&subtree{name: string(t.lastKey)}, value, depth+1)
 		case t.name == "":
 			return false
-		case s.record != nil:
-			s.record(t.name, t.last, value)
+		case s.onRecord != nil:
+			s.onRecord(t.name, t.lastKey, value)
 		}
 	}
 
 	return ok
 }
 
-// bucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
+// walkBucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
 // the header.
-func (s *pageCheck) bucket(t *subtree, value []byte, depth int) {
+func (s *pageCheck) walkBucket(t *subtree, value []byte, depth int) {
 	switch {
 	case len(value) < headerSize || depth >= maxDepth:
-		s.lost(t, "the header")
+		s.reportUnreadable(t, "the header")
 	case u64(value) != 0:
 		s.walk(t, u64(value), depth)
-	case !s.leaf(t, value[headerSize:], depth):
-		s.lost(t, "the content")
+	case !s.walkLeaf(t, value[headerSize:], depth):
+		s.reportUnreadable(t, "the content")
 	}
 }
 
-func (t *subtree) follows(key []byte) bool {
-	return bytes.Compare(key, t.last) > 0 && bytes.Compare(key, t.floor) >= 0
+func (t *subtree) isInOrder(key []byte) bool {
+	return bytes.Compare(key, t.lastKey) > 0 && bytes.Compare(key, t.lowerBound) >= 0
 }
 
 func u16(b []byte) uint64 { return uint64(binary.NativeEndian.Uint16(b)) }

@@ -31,7 +31,7 @@ func TestPausedPlaneMakesNobodyAbsent(t *testing.T) { // R19
 
 		paused.Store(int64(time.Hour)) // both clocks advance, and no goroutine runs
 		s.epochs.Lock()
-		s.epochs.ran = s.epochs.ran.Add(-time.Hour)
+		s.epochs.updatedAtRealTime = s.epochs.updatedAtRealTime.Add(-time.Hour)
 		s.epochs.Unlock()
 		if presence(late) != wire.Present || presence(early) != wire.Absent {
 			t.Errorf("after the pause, a machine that was present is %s, and one that was absent is %s", presence(late), presence(early))

@@ -18,7 +18,7 @@ func TestChangesAreFlushedBeforeResponse(t *testing.T) { // R26, R55
 		disk.Watch(filepath.Dir(path))
 
 		// A receipt for an audit entry that a power cut can take would look like a rollback.
-		owner := machine.By{Actor: "local:test", Owner: true}
+		owner := machine.Requester{Actor: "local:test", IsOwner: true}
 		key := store.AccessKey{Fingerprint: "mo", Key: "mo"}
 		if _, err := s.ChangePerson(t.Context(), store.PersonChange{
 			By:     owner,
@@ -31,7 +31,7 @@ func TestChangesAreFlushedBeforeResponse(t *testing.T) { // R26, R55
 		}
 		disk.Require(path)
 
-		s.CallerUsed(wire.MaterialGate, wire.PathEnroll, time.Now())
+		s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, time.Now())
 		if err := s.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -25,18 +25,18 @@ import (
 const pruneGroup = 2000
 
 var (
-	metaPruned = []byte("audit_pruned") // the last removed entry, as wire.AuditHead
-	metaLogged = []byte("audit_bytes")  // a sequence number, and the log's size up to that entry
+	metaPruned    = []byte("audit_pruned") // the last removed entry, as wire.AuditHead
+	metaAuditSize = []byte("audit_bytes")  // a sequence number, and the log's size up to that entry
 )
 
 // PruneAudit implements store.Auditor.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := ledger.Result(ctx, s.do, func(t *tx) (uint64, error) {
-		first := firstEntry(t.Tx)
+	first, err := ledger.RunWithResult(ctx, s.submitAndWait, func(t *tx) (uint64, error) {
+		first := firstAuditSeq(t.Tx)
 		if p.Through.Seq < first {
 			return first, nil
 		}
-		event, err := ledger.Pruning(p, first, t.Bucket(bucketAudit).Get(ledger.SeqKey(p.Through.Seq)))
+		event, err := ledger.PruneEvent(p, first, t.Bucket(bucketAudit).Get(ledger.SeqKey(p.Through.Seq)))
 		if err != nil {
 			return 0, err
 		}
@@ -48,7 +48,7 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 	}
 
 	for next := first; next <= p.Through.Seq; next += pruneGroup {
-		err := s.do(ctx, func(t *tx) error { return t.pruneAudit(next, min(next+pruneGroup-1, p.Through.Seq)) })
+		err := s.submitAndWait(ctx, func(t *tx) error { return t.pruneAudit(next, min(next+pruneGroup-1, p.Through.Seq)) })
 		if err != nil {
 			return next - first, err
 		}
@@ -66,19 +66,19 @@ func (t *tx) pruneAudit(from, to uint64) error {
 	}
 
 	for seq := from; seq <= to; seq++ {
-		t.entries--
-		t.logged -= int64(len(entries.Get(ledger.SeqKey(seq))))
+		t.auditEntries--
+		t.auditBytes -= int64(len(entries.Get(ledger.SeqKey(seq))))
 		t.del(bucketAudit, ledger.SeqKey(seq))
 	}
 
 	head, err := json.Marshal(audit.Head(last))
-	t.did(err)
+	t.recordWrite(err)
 	t.put(bucketMeta, metaPruned, head)
-	return t.putLogged()
+	return t.putAuditSize()
 }
 
-// firstEntry returns the sequence number of the oldest audit entry, or 1 if the log is empty.
-func firstEntry(t *bbolt.Tx) uint64 {
+// firstAuditSeq returns the sequence number of the oldest audit entry, or 1 if the log is empty.
+func firstAuditSeq(t *bbolt.Tx) uint64 {
 	if k, _ := t.Bucket(bucketAudit).Cursor().First(); len(k) == 8 {
 		return binary.BigEndian.Uint64(k)
 	}
@@ -96,20 +96,20 @@ func prunedHead(t *bbolt.Tx) (wire.AuditHead, error) {
 	return head, nil
 }
 
-// putLogged saves the audit log's size, together with the sequence number of its last entry. The number lets
-// loadLogged detect entries appended by an older planed, which does not maintain the size.
-func (t *tx) putLogged() error {
-	v := binary.BigEndian.AppendUint64(nil, t.head.Seq)
-	return t.put(bucketMeta, metaLogged, binary.BigEndian.AppendUint64(v, uint64(t.logged)))
+// putAuditSize saves the audit log's size, together with the sequence number of its last entry. The number lets
+// loadAuditSize detect entries appended by an older planed, which does not maintain the size.
+func (t *tx) putAuditSize() error {
+	v := binary.BigEndian.AppendUint64(nil, t.auditHead.Seq)
+	return t.put(bucketMeta, metaAuditSize, binary.BigEndian.AppendUint64(v, uint64(t.auditBytes)))
 }
 
-// loadLogged returns the number of audit entries and their size in bytes. The size that putLogged stored does not
-// include entries that an older planed added later. loadLogged measures at most about a thousand of those entries and
+// loadAuditSize returns the number of audit entries and their size in bytes. The size that putAuditSize stored does not
+// include entries that an older planed added later. loadAuditSize measures at most about a thousand of those entries and
 // estimates the size of the rest, because reading a large log could take minutes.
-func loadLogged(t *bbolt.Tx, head uint64) (entries, size int64) {
-	first := firstEntry(t)
+func loadAuditSize(t *bbolt.Tx, head uint64) (entries, size int64) {
+	first := firstAuditSeq(t)
 	from := first
-	if v := t.Bucket(bucketMeta).Get(metaLogged); len(v) == 16 {
+	if v := t.Bucket(bucketMeta).Get(metaAuditSize); len(v) == 16 {
 		if upTo := binary.BigEndian.Uint64(v); upTo >= first && upTo <= head {
 			from, size = upTo+1, int64(binary.BigEndian.Uint64(v[8:]))
 		}

@@ -20,8 +20,8 @@ type sharedRecords struct {
 // Ping implements store.Replicas. It never fails: check-ins are recorded in memory even if the disk is full.
 func (s *Store) Ping(context.Context) error { return nil }
 
-// Shared implements store.Replicas.
-func (s *Store) Shared(_ context.Context, prefix string) (found []store.Record, _ error) {
+// ListShared implements store.Replicas.
+func (s *Store) ListShared(_ context.Context, prefix string) (found []store.Record, _ error) {
 	s.shared.Lock()
 	defer s.shared.Unlock()
 	for name, r := range s.shared.byName {
@@ -32,8 +32,8 @@ func (s *Store) Shared(_ context.Context, prefix string) (found []store.Record, 
 	return found, nil
 }
 
-// Share implements store.Replicas.
-func (s *Store) Share(_ context.Context, r store.Record) error {
+// PutShared implements store.Replicas.
+func (s *Store) PutShared(_ context.Context, r store.Record) error {
 	s.shared.Lock()
 	defer s.shared.Unlock()
 	if s.shared.byName[r.Name].Revision != r.Revision {

@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// key is a machine ID without its prefix.
-type key [26]byte
+// machineKey is a machine ID without its prefix.
+type machineKey [26]byte
 
-func keyOf(id string) (k key, ok bool) {
+func keyOf(id string) (k machineKey, ok bool) {
 	if !wire.IsMachineID(id) {
 		return k, false
 	}
@@ -23,78 +23,78 @@ func keyOf(id string) (k key, ok bool) {
 	return k, true
 }
 
-func idOf(k key) string { return wire.MachineIDPrefix + string(k[:]) }
+func idOf(k machineKey) string { return wire.MachineIDPrefix + string(k[:]) }
 
-// hot is the part of a machine's row that is cached in memory.
-type hot struct {
+// hotRow is the part of a machine's row that is cached in memory.
+type hotRow struct {
 	ledger.Hot
-	index uint32 // the machine's slot in Store.pages
+	index uint32 // the machine's slot in Store.checkInPages
 }
 
 const (
-	shards  = 64
-	perSlab = 64
+	numShards   = 64
+	rowsPerSlab = 64
 )
 
 type shard struct {
-	mu    sync.Mutex
-	at    map[key]uint32 // each machine's position in "slabs"
-	slabs []*[perSlab]hot
-	used  uint32
-	free  []uint32
+	mu            sync.Mutex
+	positionByKey map[machineKey]uint32 // each machine's position in "slabs"
+	slabs         []*[rowsPerSlab]hotRow
+	used          uint32
+	free          []uint32
 }
 
 // find returns a row or nil. The caller must hold the lock while it uses the row.
-func (sh *shard) find(k key) *hot {
-	n, ok := sh.at[k]
+func (sh *shard) find(k machineKey) *hotRow {
+	n, ok := sh.positionByKey[k]
 	if !ok {
 		return nil
 	}
-	return &sh.slabs[n/perSlab][n%perSlab]
+	return &sh.slabs[n/rowsPerSlab][n%rowsPerSlab]
 }
 
-func (sh *shard) add(k key) *hot {
+func (sh *shard) add(k machineKey) *hotRow {
 	var n uint32
 	if last := len(sh.free) - 1; last >= 0 {
 		n, sh.free = sh.free[last], sh.free[:last]
 	} else {
 		n = sh.used
 		sh.used++
-		if n/perSlab == uint32(len(sh.slabs)) {
-			sh.slabs = append(sh.slabs, new([perSlab]hot))
+		if n/rowsPerSlab == uint32(len(sh.slabs)) {
+			sh.slabs = append(sh.slabs, new([rowsPerSlab]hotRow))
 		}
 	}
 
-	sh.at[k] = n
-	h := &sh.slabs[n/perSlab][n%perSlab]
-	*h = hot{}
+	sh.positionByKey[k] = n
+	h := &sh.slabs[n/rowsPerSlab][n%rowsPerSlab]
+	*h = hotRow{}
 	return h
 }
 
-func (s *Store) shard(k key) *shard {
+func (s *Store) shardFor(k machineKey) *shard {
 	// The characters of an ID are random, so they can select the shard without a
 	// hash.
-	return &s.shards[(uint(k[0])*31+uint(k[1])*7+uint(k[2]))%shards]
+	return &s.shards[(uint(k[0])*31+uint(k[1])*7+uint(k[2]))%numShards]
 }
 
-// hot returns a machine's shard and its in-memory row, which is nil for an unknown machine. The shard is
+// lockHotRow returns a machine's shard and its in-memory row, which is nil for an unknown machine. The shard is
 // returned locked, and the caller must unlock it.
-func (s *Store) hot(id string) (*shard, *hot) {
+func (s *Store) lockHotRow(id string) (*shard, *hotRow) {
 	k, _ := keyOf(id) // an invalid ID yields the zero key, which matches no machine
-	sh := s.shard(k)
+	sh := s.shardFor(k)
 	sh.mu.Lock()
 	return sh, sh.find(k)
 }
 
-// warm updates the in-memory copy of a machine's row after a commit.
-func (s *Store) warm(r *machine.Row, index uint32) {
+// cacheRow updates the in-memory copy of a machine's row after a commit.
+func (s *Store) cacheRow(r *machine.Row, index uint32) {
 	k, ok := keyOf(r.ID)
-	if !ok || s.opts.Unloaded {
+	if !ok || s.opts.SkipLoad {
 		return
 	}
 
-	s.listed.Put(r, index)
-	sh := s.shard(k)
+	s.listIndex.Put(r, index)
+	sh := s.shardFor(k)
 
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -103,30 +103,30 @@ func (s *Store) warm(r *machine.Row, index uint32) {
 	if h == nil {
 		h = sh.add(k)
 		h.index = index
-		h.Sequence.Late(r.Reported.Instance, r.Reported.Seq)
+		h.Sequence.ObserveLate(r.Reported.Instance, r.Reported.Seq)
 	}
-	h.Warm(r)
+	h.UpdateFromRow(r)
 }
 
-// Rotations counts the pending rotations. It locks one shard at a time, for
+// PendingRotations counts the pending rotations. It locks one shard at a time, for
 // microseconds.
-func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
+func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
-		for _, at := range sh.at {
-			h := &sh.slabs[at/perSlab][at%perSlab]
-			since := h.Rotate
-			if h.Rotate != 0 {
+		for _, at := range sh.positionByKey {
+			h := &sh.slabs[at/rowsPerSlab][at%rowsPerSlab]
+			since := h.RotateRequestedAt
+			if h.RotateRequestedAt != 0 {
 				n.Requested++
 			}
 
-			if h.Staged != 0 {
+			if h.StagedAt != 0 {
 				n.Staged++
-				since = h.Staged
+				since = h.StagedAt
 			}
 
-			if since != 0 && p.Stuck(time.UnixMilli(since), s.lastCheckIn(h.index)) {
+			if since != 0 && p.IsRotationStuck(time.UnixMilli(since), s.lastCheckIn(h.index)) {
 				n.Stuck++
 			}
 		}
@@ -136,21 +136,21 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 	return n
 }
 
-// Certificates counts the machine certificates. It locks one shard at a time.
-func (s *Store) Certificates(now time.Time, bounds []time.Duration) (store.Certificates, error) {
-	out := store.Certificates{CountByBound: make([]uint64, len(bounds))}
+// CertificateLifetimes counts the machine certificates. It locks one shard at a time.
+func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (store.CertificateHistogram, error) {
+	out := store.CertificateHistogram{CountByBound: make([]uint64, len(bounds))}
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
-		for _, at := range sh.at {
-			h := &sh.slabs[at/perSlab][at%perSlab]
-			if h.Until == 0 {
+		for _, at := range sh.positionByKey {
+			h := &sh.slabs[at/rowsPerSlab][at%rowsPerSlab]
+			if h.CertExpiresAt == 0 {
 				continue
 			}
 
-			left := max(0, time.UnixMilli(h.Until).Sub(now))
+			left := max(0, time.UnixMilli(h.CertExpiresAt).Sub(now))
 			out.Machines++
-			out.LeftS += left.Seconds()
+			out.TotalSecondsLeft += left.Seconds()
 			for j, bound := range bounds {
 				if left <= bound {
 					out.CountByBound[j]++
@@ -163,32 +163,32 @@ func (s *Store) Certificates(now time.Time, bounds []time.Duration) (store.Certi
 	return out, nil
 }
 
-// cool evicts a deleted machine from memory once its tombstone has been pruned.
-func (s *Store) cool(id string) {
+// evictRow evicts a deleted machine from memory once its tombstone has been pruned.
+func (s *Store) evictRow(id string) {
 	k, ok := keyOf(id)
 	if !ok {
 		return
 	}
-	sh := s.shard(k)
+	sh := s.shardFor(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if n, ok := sh.at[k]; ok {
-		delete(sh.at, k)
+	if n, ok := sh.positionByKey[k]; ok {
+		delete(sh.positionByKey, k)
 		sh.free = append(sh.free, n)
 	}
 }
 
-// perPage is how many check-in times fit on one page of the file, leaving room for the headers.
-const perPage = 448
+// timesPerPage is how many check-in times fit on one page of the file, leaving room for the headers.
+const timesPerPage = 448
 
-// page holds the times of last check-ins in microseconds since 1970; 0 means never.
-type page struct {
+// checkInPage holds the times of last check-ins in microseconds since 1970; 0 means never.
+type checkInPage struct {
 	dirty atomic.Bool
-	at    [perPage]atomic.Int64
+	times [timesPerPage]atomic.Int64
 }
 
-func (p *page) set(slot uint16, t time.Time) {
-	p.at[slot].Store(t.UnixMicro())
+func (p *checkInPage) set(slot uint16, t time.Time) {
+	p.times[slot].Store(t.UnixMicro())
 	// Set the flag only if it is clear. Writing it on every check-in would take the cache line away from the other
 	// cores.
 	if !p.dirty.Load() {
@@ -196,45 +196,45 @@ func (p *page) set(slot uint16, t time.Time) {
 	}
 }
 
-func (p *page) get(slot uint16) time.Time {
-	v := p.at[slot].Load()
+func (p *checkInPage) get(slot uint16) time.Time {
+	v := p.times[slot].Load()
 	if v == 0 {
 		return time.Time{}
 	}
 	return time.UnixMicro(v).UTC()
 }
 
-func (p *page) encode() []byte {
-	b := make([]byte, 8*perPage)
-	for i := range p.at {
-		binary.BigEndian.PutUint64(b[8*i:], uint64(p.at[i].Load()))
+func (p *checkInPage) encode() []byte {
+	b := make([]byte, 8*timesPerPage)
+	for i := range p.times {
+		binary.BigEndian.PutUint64(b[8*i:], uint64(p.times[i].Load()))
 	}
 	return b
 }
 
-func (p *page) decode(b []byte) {
-	for i := 0; i < perPage && 8*i+8 <= len(b); i++ {
-		p.at[i].Store(int64(binary.BigEndian.Uint64(b[8*i:])))
+func (p *checkInPage) decode(b []byte) {
+	for i := 0; i < timesPerPage && 8*i+8 <= len(b); i++ {
+		p.times[i].Store(int64(binary.BigEndian.Uint64(b[8*i:])))
 	}
 }
 
 // setLastCheckIn records the time of a check-in.
 func (s *Store) setLastCheckIn(index uint32, t time.Time) {
-	(*s.pages.Load())[index/perPage].set(uint16(index%perPage), t)
+	(*s.checkInPages.Load())[index/timesPerPage].set(uint16(index%timesPerPage), t)
 }
 
 // lastCheckIn is the time of the last check-in, zero if there was none.
 func (s *Store) lastCheckIn(index uint32) time.Time {
-	pages := *s.pages.Load()
-	if n := int(index / perPage); n < len(pages) {
-		return pages[n].get(uint16(index % perPage))
+	pages := *s.checkInPages.Load()
+	if n := int(index / timesPerPage); n < len(pages) {
+		return pages[n].get(uint16(index % timesPerPage))
 	}
 	return time.Time{} // the page does not exist yet, because the row is still being created
 }
 
 func pageKey(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
 
-// slotSet is a set of positions in Store.pages, with one bit for each.
+// slotSet is a set of positions in Store.checkInPages, with one bit for each.
 type slotSet map[uint32]uint64
 
 func (s slotSet) add(slot uint32)      { s[slot/64] |= 1 << (slot % 64) }

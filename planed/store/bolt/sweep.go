@@ -8,46 +8,46 @@ import (
 	"slices"
 )
 
-// postponed describes a leaf page that pageCheck.sweep will read later. The leaves of a tree are spread over the
+// postponedLeaf describes a leaf page that pageCheck.readPostponed will read later. The leaves of a tree are spread over the
 // whole file, so reading them in key order would cost one disk seek per leaf.
-type postponed struct {
-	id             uint64
-	bucket         *subtree
-	floor, ceiling []byte // the keys must be in [floor, ceiling); the last leaf has no ceiling
+type postponedLeaf struct {
+	id                     uint64
+	bucket                 *subtree
+	lowerBound, upperBound []byte // the keys must be in [lowerBound, upperBound); the last leaf has no upper bound
 }
 
-// postpone tries to queue a child of a branch page for pageCheck.sweep to read later, and reports whether it did.
-// t.floor must hold the child's key.
+// postpone tries to queue a child of a branch page for pageCheck.readPostponed to read later, and reports whether it did.
+// t.lowerBound must hold the child's key.
 func (s *pageCheck) postpone(t *subtree, id uint64, depth int) bool {
 	if !s.inFileOrder || t.name == "" {
 		return false
 	}
 
-	key := bytes.Clone(t.floor)
-	if t.open != nil {
-		t.open.ceiling, t.open = key, nil
+	key := bytes.Clone(t.lowerBound)
+	if t.lastPostponed != nil {
+		t.lastPostponed.upperBound, t.lastPostponed = key, nil
 	}
 	if depth != t.leafDepth {
 		return false
 	}
 
-	t.open = &postponed{id: id, bucket: t, floor: key}
-	t.last = append(t.last[:0], key...)
-	s.later = append(s.later, t.open)
+	t.lastPostponed = &postponedLeaf{id: id, bucket: t, lowerBound: key}
+	t.lastKey = append(t.lastKey[:0], key...)
+	s.postponed = append(s.postponed, t.lastPostponed)
 	return true
 }
 
-// sweep reads the postponed leaves in order of their file offsets.
-func (s *pageCheck) sweep() {
-	slices.SortFunc(s.later, func(a, b *postponed) int { return cmp.Compare(a.id, b.id) })
+// readPostponed reads the postponed leaves in order of their file offsets.
+func (s *pageCheck) readPostponed() {
+	slices.SortFunc(s.postponed, func(a, b *postponedLeaf) int { return cmp.Compare(a.id, b.id) })
 	s.inFileOrder, s.file = false, &readAhead{file: s.file}
 	var t subtree
-	for i, p := range s.later {
-		t = subtree{name: p.bucket.name, last: t.last[:0], floor: append(t.floor[:0], p.floor...)}
-		if s.walk(&t, p.id, p.bucket.leafDepth); p.ceiling != nil && bytes.Compare(t.last, p.ceiling) >= 0 {
-			s.lost(&t, fmt.Sprintf("page %d", p.id))
+	for i, p := range s.postponed {
+		t = subtree{name: p.bucket.name, lastKey: t.lastKey[:0], lowerBound: append(t.lowerBound[:0], p.lowerBound...)}
+		if s.walk(&t, p.id, p.bucket.leafDepth); p.upperBound != nil && bytes.Compare(t.lastKey, p.upperBound) >= 0 {
+			s.reportUnreadable(&t, fmt.Sprintf("page %d", p.id))
 		}
-		s.later[i] = nil
+		s.postponed[i] = nil
 	}
 }
 

@@ -54,7 +54,7 @@ func TestSweepFindsSameRecordsAndDamageWithFewSeeks(t *testing.T) {
 	file := scattered(t, records)
 	read := func(inFileOrder bool) (found, back int, damaged bool) {
 		r := &seeks{Reader: bytes.NewReader(file)}
-		s := pageCheck{file: r, size: uint64(len(file)), pageSize: 4096, inFileOrder: inFileOrder, record: func(string, []byte, []byte) { found++ }}
+		s := pageCheck{file: r, size: uint64(len(file)), pageSize: 4096, inFileOrder: inFileOrder, onRecord: func(string, []byte, []byte) { found++ }}
 		s.run()
 		return found, r.back, s.problem != ""
 	}
@@ -66,7 +66,7 @@ func TestSweepFindsSameRecordsAndDamageWithFewSeeks(t *testing.T) {
 
 	noticed := 0
 	for page := file[2*4096:]; len(page) > 0; page = page[4096:] {
-		count, ok := elements(page, leafPage)
+		count, ok := elementCount(page, leafPage)
 		if !ok || count == 0 {
 			continue
 		}

@@ -16,44 +16,46 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// The "uses" type tracks which clients still present the retiring version of one kind of material. Counting only
+// useTracker tracks which clients still present the retiring version of one kind of material. Counting only
 // updates a page in memory. The pages are created on demand and flushed every few seconds.
-type uses struct {
+type useTracker struct {
 	// prefix distinguishes this material's keys in the "uses" bucket. It is empty for the gate token, for
 	// compatibility with older files.
 	prefix string
 	mu     sync.Mutex // guards page creation and the fields "callers" and "dirty"
 	pages  atomic.Pointer[[]*usePage]
 	// callers holds the uses by unidentified callers, keyed by API path.
-	callers map[string]rotation.Caller
+	callers map[string]rotation.PathUsage
 	dirty   bool // the callers map has unflushed changes
 }
 
 // usePage records, for a range of machines, how often each one used the retiring version and when it last did
 // (in Unix microseconds).
 type usePage struct {
-	dirty atomic.Bool
-	count [perPage]atomic.Int64
-	last  [perPage]atomic.Int64
+	dirty      atomic.Bool
+	count      [timesPerPage]atomic.Int64
+	lastUsedAt [timesPerPage]atomic.Int64
 }
 
 // callerKey distinguishes the two kinds of keys in the "uses" bucket. Counts for unidentified callers are
 // stored under prefix + callerKey + API path. Counts for machines are stored under prefix + 4-byte page number.
 const callerKey = "path:"
 
-func (s *Store) usesOf(kind string) *uses { return &s.uses[max(0, slices.Index(ledger.Kinds, kind))] }
+func (s *Store) usesOf(kind string) *useTracker {
+	return &s.uses[max(0, slices.Index(ledger.MaterialKinds, kind))]
+}
 
 func (s *Store) initUses() {
 	for i := range s.uses {
 		if i > 0 {
-			s.uses[i].prefix = ledger.Kinds[i] + ":"
+			s.uses[i].prefix = ledger.MaterialKinds[i] + ":"
 		}
 	}
 }
 
-// own removes the prefix from a key. ok is false if the key belongs to another
+// trimPrefix removes the prefix from a key. ok is false if the key belongs to another
 // kind of material.
-func (u *uses) own(key []byte) (rest string, ok bool) {
+func (u *useTracker) trimPrefix(key []byte) (rest string, ok bool) {
 	if u.prefix == "" {
 		return string(key), len(key) == 4 || strings.HasPrefix(string(key), callerKey)
 	}
@@ -61,39 +63,39 @@ func (u *uses) own(key []byte) (rest string, ok bool) {
 }
 
 func (u *usePage) encode() []byte {
-	b := make([]byte, 0, 16*perPage)
+	b := make([]byte, 0, 16*timesPerPage)
 	for i := range u.count {
 		b = binary.BigEndian.AppendUint64(b, uint64(u.count[i].Load()))
-		b = binary.BigEndian.AppendUint64(b, uint64(u.last[i].Load()))
+		b = binary.BigEndian.AppendUint64(b, uint64(u.lastUsedAt[i].Load()))
 	}
 	return b
 }
 
 func (u *usePage) decode(b []byte) {
-	for i := 0; i < perPage && 16*i+16 <= len(b); i++ {
+	for i := 0; i < timesPerPage && 16*i+16 <= len(b); i++ {
 		u.count[i].Store(int64(binary.BigEndian.Uint64(b[16*i:])))
-		u.last[i].Store(int64(binary.BigEndian.Uint64(b[16*i+8:])))
+		u.lastUsedAt[i].Store(int64(binary.BigEndian.Uint64(b[16*i+8:])))
 	}
 }
 
-func (u *uses) all() []*usePage {
+func (u *useTracker) loadPages() []*usePage {
 	if p := u.pages.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
-// page returns the usePage for the machine with the given row index, creating the page if necessary.
-func (u *uses) page(index uint32) *usePage {
-	n := int(index / perPage)
-	if all := u.all(); n < len(all) && all[n] != nil {
+// pageFor returns the usePage for the machine with the given row index, creating the page if necessary.
+func (u *useTracker) pageFor(index uint32) *usePage {
+	n := int(index / timesPerPage)
+	if all := u.loadPages(); n < len(all) && all[n] != nil {
 		return all[n]
 	}
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	all := slices.Clone(u.all())
+	all := slices.Clone(u.loadPages())
 	for len(all) <= n {
 		all = append(all, nil)
 	}
@@ -106,76 +108,76 @@ func (u *uses) page(index uint32) *usePage {
 	return all[n]
 }
 
-func (u *uses) of(index uint32) (g machine.Uses) {
-	all := u.all()
-	n := int(index / perPage)
+func (u *useTracker) forSlot(index uint32) (g machine.RetiringUses) {
+	all := u.loadPages()
+	n := int(index / timesPerPage)
 	if n >= len(all) || all[n] == nil {
 		return g
 	}
-	g.Count = all[n].count[index%perPage].Load()
-	if v := all[n].last[index%perPage].Load(); v != 0 {
-		g.Last = time.UnixMicro(v).UTC()
+	g.Count = all[n].count[index%timesPerPage].Load()
+	if v := all[n].lastUsedAt[index%timesPerPage].Load(); v != 0 {
+		g.LastAt = time.UnixMicro(v).UTC()
 	}
 	return g
 }
 
-// forget clears the usage counts for a row index, so that a new machine can reuse the index.
-func (u *uses) forget(index uint32) {
-	all := u.all()
-	if n := int(index / perPage); n < len(all) && all[n] != nil {
-		all[n].count[index%perPage].Store(0)
-		all[n].last[index%perPage].Store(0)
+// clearSlot clears the usage counts for a row index, so that a new machine can reuse the index.
+func (u *useTracker) clearSlot(index uint32) {
+	all := u.loadPages()
+	if n := int(index / timesPerPage); n < len(all) && all[n] != nil {
+		all[n].count[index%timesPerPage].Store(0)
+		all[n].lastUsedAt[index%timesPerPage].Store(0)
 		all[n].dirty.Store(true)
 	}
 }
 
-// used records that the machine with the given row index presented the retiring version.
-func (u *uses) used(index uint32, now time.Time) {
-	p := u.page(index)
-	p.count[index%perPage].Add(1)
-	p.last[index%perPage].Store(now.UnixMicro())
+// recordUse records that the machine with the given row index presented the retiring version.
+func (u *useTracker) recordUse(index uint32, now time.Time) {
+	p := u.pageFor(index)
+	p.count[index%timesPerPage].Add(1)
+	p.lastUsedAt[index%timesPerPage].Store(now.UnixMicro())
 	p.dirty.Store(true)
 }
 
-// MachineUsed records that an authenticated machine presented the retiring version of a material.
-func (s *Store) MachineUsed(kind, id string, now time.Time) {
-	sh, h := s.hot(id)
+// RecordMachineUse records that an authenticated machine presented the retiring version of a material.
+func (s *Store) RecordMachineUse(kind, id string, now time.Time) {
+	sh, h := s.lockHotRow(id)
 	defer sh.mu.Unlock()
 	if h != nil {
-		s.usesOf(kind).used(h.index, now)
+		s.usesOf(kind).recordUse(h.index, now)
 	}
 }
 
-// CallerUsed counts one use of the retiring version of a material by a caller that is not a known
+// RecordCallerUse counts one use of the retiring version of a material by a caller that is not a known
 // machine. path is the API path of the request.
-func (s *Store) CallerUsed(kind, path string, now time.Time) {
+func (s *Store) RecordCallerUse(kind, path string, now time.Time) {
 	u := s.usesOf(kind)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.callers == nil {
-		u.callers = map[string]rotation.Caller{}
+		u.callers = map[string]rotation.PathUsage{}
 	}
 	c := u.callers[path]
-	c.Path, c.Uses, c.Last = path, c.Uses+1, now.UTC()
+	c.Path, c.Uses, c.LastUseAt = path, c.Uses+1, now.UTC()
 	u.callers[path], u.dirty = c, true
 }
 
-// Callers returns how often unidentified callers presented the retiring version, sorted by API path.
-func (s *Store) Callers(_ context.Context, kind string) ([]rotation.Caller, error) {
+// UsageByPath returns how often unidentified callers presented the retiring version, sorted by API path.
+func (s *Store) UsageByPath(_ context.Context, kind string) ([]rotation.PathUsage, error) {
 	u := s.usesOf(kind)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	out := make([]rotation.Caller, 0, len(u.callers))
+	out := make([]rotation.PathUsage, 0, len(u.callers))
 	for _, c := range u.callers {
 		out = append(out, c)
 	}
-	slices.SortFunc(out, func(a, b rotation.Caller) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(out, func(a, b rotation.PathUsage) int { return strings.Compare(a.Path, b.Path) })
 	return out, nil
 }
 
-func (u *uses) load(t *bbolt.Tx) error {
+func (u *useTracker) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketUses).ForEach(func(k, v []byte) error {
-		key, ok := u.own(k)
+		key, ok := u.trimPrefix(k)
 		if !ok {
 			return nil
 		}
@@ -183,17 +185,17 @@ func (u *uses) load(t *bbolt.Tx) error {
 		if path, ok := strings.CutPrefix(key, callerKey); ok {
 			if len(v) == 16 {
 				if u.callers == nil {
-					u.callers = map[string]rotation.Caller{}
+					u.callers = map[string]rotation.PathUsage{}
 				}
-				u.callers[path] = rotation.Caller{Path: path, Uses: int64(binary.BigEndian.Uint64(v)),
-					Last: time.UnixMicro(int64(binary.BigEndian.Uint64(v[8:]))).UTC()}
+				u.callers[path] = rotation.PathUsage{Path: path, Uses: int64(binary.BigEndian.Uint64(v)),
+					LastUseAt: time.UnixMicro(int64(binary.BigEndian.Uint64(v[8:]))).UTC()}
 			}
 			return nil
 		}
 
 		if len(key) == 4 {
 			if n := binary.BigEndian.Uint32([]byte(key)); n < 1<<22 {
-				u.page(n * perPage).decode(v)
+				u.pageFor(n * timesPerPage).decode(v)
 			}
 		}
 
@@ -202,14 +204,14 @@ func (u *uses) load(t *bbolt.Tx) error {
 }
 
 // flush saves the changed usage counts. It runs inside Store.Flush's transaction.
-func (u *uses) flush(t *tx) (some bool, err error) {
-	for n, p := range u.all() {
+func (u *useTracker) flush(t *tx) (some bool, err error) {
+	for n, p := range u.loadPages() {
 		// Clear the dirty flag before reading the page, so that a concurrent update marks the page dirty again.
 		if p == nil || !p.dirty.Swap(false) {
 			continue
 		}
 		some = true
-		t.undo = append(t.undo, func() { p.dirty.Store(true) })
+		t.onRollback = append(t.onRollback, func() { p.dirty.Store(true) })
 		t.put(bucketUses, append([]byte(u.prefix), pageKey(n)...), p.encode())
 	}
 
@@ -221,7 +223,7 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 	}
 
 	u.dirty = false
-	t.undo = append(t.undo, func() {
+	t.onRollback = append(t.onRollback, func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.dirty = true
@@ -229,7 +231,7 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 
 	for path, c := range u.callers {
 		v := binary.BigEndian.AppendUint64(nil, uint64(c.Uses))
-		v = binary.BigEndian.AppendUint64(v, uint64(c.Last.UnixMicro()))
+		v = binary.BigEndian.AppendUint64(v, uint64(c.LastUseAt.UnixMicro()))
 		t.put(bucketUses, []byte(u.prefix+callerKey+path), v)
 	}
 
@@ -239,10 +241,10 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 // reset clears all usage counts when a different version starts to retire. It can also drop a use that is
 // recorded just after the commit. That is harmless: either the use was of the previous version, or the
 // machine's next check-in records it again.
-func (u *uses) reset(t *tx) error {
+func (u *useTracker) reset(t *tx) error {
 	var keys [][]byte
 	err := t.Bucket(bucketUses).ForEach(func(k, _ []byte) error {
-		if _, ok := u.own(k); ok {
+		if _, ok := u.trimPrefix(k); ok {
 			keys = append(keys, slices.Clone(k))
 		}
 		return nil
@@ -255,14 +257,14 @@ func (u *uses) reset(t *tx) error {
 		t.del(bucketUses, k)
 	}
 
-	t.after = append(t.after, func() {
-		for _, p := range u.all() {
+	t.afterCommit = append(t.afterCommit, func() {
+		for _, p := range u.loadPages() {
 			if p == nil {
 				continue
 			}
 			for i := range p.count {
 				p.count[i].Store(0)
-				p.last[i].Store(0)
+				p.lastUsedAt[i].Store(0)
 			}
 		}
 

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	gatherFor = 2 * time.Millisecond
-	gatherMax = 256
-	queueMax  = 1024
-	// waitFor is how long a request waits for its commit. Without this timeout, a hung disk would fill all of
+	gatherDelay  = 2 * time.Millisecond
+	maxBatchOps  = 256
+	maxQueuedOps = 1024
+	// commitTimeout is how long a request waits for its commit. Without this timeout, a hung disk would fill all of
 	// the server's request slots, and the plane could no longer answer plain check-ins.
-	waitFor = 10 * time.Second
+	commitTimeout = 10 * time.Second
 )
 
 // op is one durable operation. Its run function must validate the request before it writes anything.
@@ -33,44 +33,44 @@ type op struct {
 // tx is a write transaction that several operations share.
 type tx struct {
 	*bbolt.Tx
-	s     *Store
-	slot  uint32   // index of the row that tx.Machine returned most recently
-	wrote bool     // whether the current operation has written
-	err   error    // the current operation's first write error
-	after []func() // update the in-memory state after the commit
-	undo  []func() // restore the in-memory state if the commit fails
-	dirty bool     // whether any operation in the transaction has written
-	head  wire.AuditHead
-	times *auditTimes
-	next  uint32   // lowest row index that has never been used
-	free  []uint32 // row indexes that were freed by removing tombstones
+	s           *Store
+	slot        uint32   // index of the row that tx.Machine returned most recently
+	opWrote     bool     // whether the current operation has written
+	err         error    // the current operation's first write error
+	afterCommit []func() // update the in-memory state after the commit
+	onRollback  []func() // restore the in-memory state if the commit fails
+	dirty       bool     // whether any operation in the transaction has written
+	auditHead   wire.AuditHead
+	auditTimes  *auditTimes
+	nextSlot    uint32   // lowest row index that has never been used
+	freeSlots   []uint32 // row indexes that were freed by removing tombstones
 
-	entries, logged int64 // number of audit entries, and their total size in bytes
+	auditEntries, auditBytes int64 // number of audit entries, and their total size in bytes
 
-	usage map[string]int64 // change in the total size of each submitter's unfinished orders
+	usageDelta map[string]int64 // change in the total size of each submitter's unfinished orders
 }
 
 // put writes a record. Like tx.del and tx.Append, it returns the first write error of the current operation. Callers
-// can ignore the error, because the writer checks it too (see attempt).
+// can ignore the error, because the writer checks it too (see tryCommit).
 func (t *tx) put(bucket, k, v []byte) error {
-	return t.did(t.Bucket(bucket).Put(k, v))
+	return t.recordWrite(t.Bucket(bucket).Put(k, v))
 }
 
 func (t *tx) del(bucket, k []byte) error {
-	return t.did(t.Bucket(bucket).Delete(k))
+	return t.recordWrite(t.Bucket(bucket).Delete(k))
 }
 
-func (t *tx) did(err error) error {
-	t.wrote, t.dirty = true, true
+func (t *tx) recordWrite(err error) error {
+	t.opWrote, t.dirty = true, true
 	if t.err == nil {
 		t.err = err
 	}
 	return t.err
 }
 
-// inMemory schedules update to run after the commit, with mu held.
-func (t *tx) inMemory(mu sync.Locker, update func()) {
-	t.after = append(t.after, func() {
+// updateAfterCommit schedules update to run after the commit, with mu held.
+func (t *tx) updateAfterCommit(mu sync.Locker, update func()) {
+	t.afterCommit = append(t.afterCommit, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		update()
@@ -82,43 +82,43 @@ func (t *tx) Append(events ...audit.Event) error {
 	// Entries are only appended, so pages can be filled completely.
 	t.Bucket(bucketAudit).FillPercent = 1
 	for _, e := range events {
-		entry := audit.Link(t.head, e)
+		entry := audit.NextEntry(t.auditHead, e)
 		v := ledger.EncodeEntry(entry)
 		t.put(bucketAudit, ledger.SeqKey(entry.Seq), v)
-		t.head = audit.Head(entry)
-		t.times.note(entry.Seq, entry.At.Time)
-		t.entries++
-		t.logged += int64(len(v))
+		t.auditHead = audit.Head(entry)
+		t.auditTimes.record(entry.Seq, entry.At.Time)
+		t.auditEntries++
+		t.auditBytes += int64(len(v))
 	}
 
 	if len(events) > 0 {
-		t.putLogged()
+		t.putAuditSize()
 	}
 
 	return t.err
 }
 
-// do passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
+// submitAndWait passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
 // operation may still run later.
-func (s *Store) do(ctx context.Context, run func(t *tx) error) error {
-	ctx, cancel := context.WithTimeout(ctx, waitFor)
+func (s *Store) submitAndWait(ctx context.Context, run func(t *tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	return s.submit(ctx, run)
 }
 
 func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
 	o := &op{run: run, done: make(chan error, 1)}
-	s.sending.RLock()
+	s.queueMu.RLock()
 	if s.closing {
-		s.sending.RUnlock()
+		s.queueMu.RUnlock()
 		return store.ErrClosed
 	}
 
 	select {
 	case s.queue <- o:
-		s.sending.RUnlock()
+		s.queueMu.RUnlock()
 	default:
-		s.sending.RUnlock()
+		s.queueMu.RUnlock()
 		return store.ErrBusy
 	}
 
@@ -130,15 +130,15 @@ func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
 	}
 }
 
-// write runs the writer. It returns when the queue is closed and empty.
-func (s *Store) write() {
-	defer close(s.written)
-	batch := make([]*op, 0, gatherMax)
+// writeLoop runs the writer. It returns when the queue is closed and empty.
+func (s *Store) writeLoop() {
+	defer close(s.writerDone)
+	batch := make([]*op, 0, maxBatchOps)
 	for o := range s.queue {
 		batch = append(batch[:0], o)
-		timer := time.NewTimer(gatherFor)
+		timer := time.NewTimer(gatherDelay)
 	gather:
-		for len(batch) < gatherMax {
+		for len(batch) < maxBatchOps {
 			select {
 			case o, ok := <-s.queue:
 				if !ok {
@@ -160,7 +160,7 @@ func (s *Store) commit(batch []*op) {
 	answers := make([]error, len(batch))
 	failed := make([]bool, len(batch)) // operations that failed after writing are excluded from the next attempt
 	for {
-		again, err := s.attempt(batch, answers, failed)
+		again, err := s.tryCommit(batch, answers, failed)
 		if again {
 			continue
 		}
@@ -174,28 +174,28 @@ func (s *Store) commit(batch []*op) {
 	}
 }
 
-func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool, err error) {
+func (s *Store) tryCommit(batch []*op, answers []error, failed []bool) (again bool, err error) {
 	raw, err := s.db.Begin(true)
 	if err != nil {
 		s.setWriteError(err)
 		return false, storageError(err)
 	}
 
-	t := &tx{Tx: raw, s: s, head: s.head, times: s.times, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
+	t := &tx{Tx: raw, s: s, auditHead: s.auditHead, auditTimes: s.auditTimes, nextSlot: s.nextSlot, freeSlots: s.freeSlots, auditEntries: s.auditEntries.Load(), auditBytes: s.auditBytes.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue
 		}
 
-		t.wrote, t.err = false, nil
+		t.opWrote, t.err = false, nil
 		if answers[i] = o.run(t); answers[i] == nil {
 			answers[i] = t.err
 		}
 
-		if answers[i] != nil && t.wrote {
+		if answers[i] != nil && t.opWrote {
 			failed[i] = true
 			answers[i] = storageError(answers[i])
-			t.abandon()
+			t.rollback()
 			return true, nil
 		}
 	}
@@ -207,33 +207,33 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 		err := raw.Commit()
 		s.setWriteError(err)
 		if err != nil {
-			t.abandon()
+			t.rollback()
 			return false, storageError(err)
 		}
 	}
 
-	changed := t.head != s.head
-	if t.next > s.next {
-		s.grow(t.next)
+	changed := t.auditHead != s.auditHead
+	if t.nextSlot > s.nextSlot {
+		s.growCheckInPages(t.nextSlot)
 	}
 
-	s.next, s.free = t.next, t.free
-	s.entries.Store(t.entries)
-	s.logged.Store(t.logged)
-	for _, f := range t.after {
+	s.nextSlot, s.freeSlots = t.nextSlot, t.freeSlots
+	s.auditEntries.Store(t.auditEntries)
+	s.auditBytes.Store(t.auditBytes)
+	for _, f := range t.afterCommit {
 		f()
 	}
 
 	if changed {
-		s.announce(t.head)
+		s.publishAuditHead(t.auditHead)
 	}
 
 	return false, nil
 }
 
-func (t *tx) abandon() {
+func (t *tx) rollback() {
 	t.Rollback()
-	for _, f := range t.undo {
+	for _, f := range t.onRollback {
 		f()
 	}
 }
@@ -245,10 +245,10 @@ func storageError(err error) error {
 	return fmt.Errorf("%w: %w", store.ErrStorage, err)
 }
 
-// announce publishes a new head of the audit log.
-func (s *Store) announce(head wire.AuditHead) {
+// publishAuditHead publishes a new head of the audit log.
+func (s *Store) publishAuditHead(head wire.AuditHead) {
 	s.auditMu.Lock()
-	s.head = head
+	s.auditHead = head
 	close(s.auditChanged)
 	s.auditChanged = make(chan struct{})
 	s.auditMu.Unlock()

@@ -26,8 +26,8 @@ type entry struct {
 	id                [28]byte
 }
 
-// starts returns where the name and the terms of entry i start.
-func (b *block) starts(i int) (name, terms int) {
+// startOffsets returns where the name and the terms of entry i start.
+func (b *block) startOffsets(i int) (name, terms int) {
 	if i == 0 {
 		return 0, 0
 	}
@@ -35,12 +35,12 @@ func (b *block) starts(i int) (name, terms int) {
 }
 
 func (b *block) name(i int) []byte {
-	start, _ := b.starts(i)
+	start, _ := b.startOffsets(i)
 	return b.names[start:b.entries[i].nameEnd]
 }
 
 func (b *block) termsOf(i int) []term {
-	_, start := b.starts(i)
+	_, start := b.startOffsets(i)
 	return b.terms[start:b.entries[i].termsEnd]
 }
 
@@ -48,8 +48,8 @@ func (b *block) sortKey(i int) wire.MachineSortKey {
 	return wire.MachineSortKey{Name: string(b.name(i)), ID: string(b.entries[i].id[:])}
 }
 
-// after reports whether entry i comes after p.
-func (b *block) after(i int, p wire.MachineSortKey) bool {
+// sortsAfter reports whether entry i comes after p.
+func (b *block) sortsAfter(i int, p wire.MachineSortKey) bool {
 	if name := b.name(i); string(name) != p.Name {
 		return string(name) > p.Name
 	}
@@ -57,12 +57,12 @@ func (b *block) after(i int, p wire.MachineSortKey) bool {
 }
 
 func (b *block) insert(i int, e entry, name string, terms []term) {
-	nameAt, termsAt := b.starts(i)
+	nameAt, termsAt := b.startOffsets(i)
 	e.nameEnd, e.termsEnd = int32(nameAt), int32(termsAt)
 	b.entries = insertTight(b.entries, i, e)
 	b.names = insertTight(b.names, nameAt, []byte(name)...)
 	b.terms = insertTight(b.terms, termsAt, terms...)
-	b.shift(i, len(name), len(terms))
+	b.shiftOffsets(i, len(name), len(terms))
 }
 
 // insertTight is like slices.Insert, but a full slice grows by a quarter instead of doubling.
@@ -74,16 +74,16 @@ func insertTight[T any](s []T, i int, values ...T) []T {
 }
 
 func (b *block) remove(i int) {
-	nameAt, termsAt := b.starts(i)
-	nameEnd, termsEnd := b.starts(i + 1)
+	nameAt, termsAt := b.startOffsets(i)
+	nameEnd, termsEnd := b.startOffsets(i + 1)
 	b.entries = slices.Delete(b.entries, i, i+1)
 	b.names = slices.Delete(b.names, nameAt, nameEnd)
 	b.terms = slices.Delete(b.terms, termsAt, termsEnd)
-	b.shift(i, nameAt-nameEnd, termsAt-termsEnd)
+	b.shiftOffsets(i, nameAt-nameEnd, termsAt-termsEnd)
 }
 
-// shift adjusts the name and term offsets of entry i and all later entries.
-func (b *block) shift(i, names, terms int) {
+// shiftOffsets adjusts the name and term offsets of entry i and all later entries.
+func (b *block) shiftOffsets(i, names, terms int) {
 	for ; i < len(b.entries); i++ {
 		b.entries[i].nameEnd += int32(names)
 		b.entries[i].termsEnd += int32(terms)
@@ -93,9 +93,9 @@ func (b *block) shift(i, names, terms int) {
 // split moves the upper half of the entries to a new block.
 func (b *block) split() *block {
 	half := len(b.entries) / 2
-	nameAt, termsAt := b.starts(half)
+	nameAt, termsAt := b.startOffsets(half)
 	upper := &block{slices.Clone(b.entries[half:]), slices.Clone(b.names[nameAt:]), slices.Clone(b.terms[termsAt:])}
-	upper.shift(0, -nameAt, -termsAt)
+	upper.shiftOffsets(0, -nameAt, -termsAt)
 	*b = block{slices.Clone(b.entries[:half]), slices.Clone(b.names[:nameAt]), slices.Clone(b.terms[:termsAt])}
 	return upper
 }

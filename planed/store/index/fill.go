@@ -12,35 +12,35 @@ func (x *Index) Fill(putAll func()) {
 	putAll()
 	x.filling = false
 	type position struct {
-		start [16]byte // the name's first bytes, which decide most comparisons without a cache miss
-		n, i  int32
+		namePrefix             [16]byte // the name's first bytes, which decide most comparisons without a cache miss
+		blockIndex, entryIndex int32
 	}
 
 	unsorted := x.blocks
 	order := make([]position, 0, len(unsorted)*maxBlock)
 	for n, b := range unsorted {
 		for i := range b.entries {
-			p := position{n: int32(n), i: int32(i)}
-			copy(p.start[:], b.name(i))
+			p := position{blockIndex: int32(n), entryIndex: int32(i)}
+			copy(p.namePrefix[:], b.name(i))
 			order = append(order, p)
 		}
 	}
 
 	slices.SortFunc(order, func(p, q position) int {
-		if c := bytes.Compare(p.start[:], q.start[:]); c != 0 {
+		if c := bytes.Compare(p.namePrefix[:], q.namePrefix[:]); c != 0 {
 			return c
 		}
-		a, b := unsorted[p.n], unsorted[q.n]
-		if c := bytes.Compare(a.name(int(p.i)), b.name(int(q.i))); c != 0 {
+		a, b := unsorted[p.blockIndex], unsorted[q.blockIndex]
+		if c := bytes.Compare(a.name(int(p.entryIndex)), b.name(int(q.entryIndex))); c != 0 {
 			return c
 		}
-		return bytes.Compare(a.entries[p.i].id[:], b.entries[q.i].id[:])
+		return bytes.Compare(a.entries[p.entryIndex].id[:], b.entries[q.entryIndex].id[:])
 	})
 
 	x.blocks = nil
 	for _, p := range order {
-		b, i := unsorted[p.n], int(p.i)
-		x.home[b.entries[i].slot] = x.append(b.entries[i], string(b.name(i)), b.termsOf(i))
+		b, i := unsorted[p.blockIndex], int(p.entryIndex)
+		x.blockBySlot[b.entries[i].slot] = x.append(b.entries[i], string(b.name(i)), b.termsOf(i))
 	}
 }
 

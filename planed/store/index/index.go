@@ -27,11 +27,11 @@ import (
 
 // Index is safe for concurrent use. The zero value is empty.
 type Index struct {
-	mu      sync.RWMutex
-	blocks  []*block
-	home    []*block // the block that holds each machine's entry, or nil; indexed by slot
-	terms   dictionary
-	filling bool // Fill is running, so the entries are not sorted yet
+	mu          sync.RWMutex
+	blocks      []*block
+	blockBySlot []*block // the block that holds each machine's entry, or nil; indexed by slot
+	terms       dictionary
+	filling     bool // Fill is running, so the entries are not sorted yet
 }
 
 // Put adds, updates or removes the index entry for r. slot is a small number that is unique to the machine.
@@ -39,8 +39,8 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	if missing := int(slot) + 1 - len(x.home); missing > 0 {
-		x.home = append(x.home, make([]*block, missing)...)
+	if missing := int(slot) + 1 - len(x.blockBySlot); missing > 0 {
+		x.blockBySlot = append(x.blockBySlot, make([]*block, missing)...)
 	}
 
 	terms := make([]term, 0, 16)
@@ -48,14 +48,14 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 		terms = x.terms.acquireAll(terms, r)
 	}
 
-	if b := x.home[slot]; b != nil {
+	if b := x.blockBySlot[slot]; b != nil {
 		i := slices.IndexFunc(b.entries, func(e entry) bool { return e.slot == slot })
 		x.terms.release(b.termsOf(i))
 		if r.Deleted == nil && string(b.name(i)) == r.Name && slices.Equal(b.termsOf(i), terms) {
 			b.entries[i].traits, b.entries[i].interval = r.Traits(), r.Reported.Interval
 			return
 		}
-		x.home[slot] = nil
+		x.blockBySlot[slot] = nil
 		if b.remove(i); len(b.entries) == 0 {
 			x.blocks = slices.DeleteFunc(x.blocks, func(other *block) bool { return other == b })
 		}
@@ -81,12 +81,12 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 
 	b := x.blocks[n]
 	b.insert(i, e, r.Name, terms)
-	x.home[slot] = b
+	x.blockBySlot[slot] = b
 	if len(b.entries) > maxBlock {
 		upper := b.split()
 		x.blocks = slices.Insert(x.blocks, n+1, upper)
 		for _, e := range upper.entries {
-			x.home[e.slot] = upper
+			x.blockBySlot[e.slot] = upper
 		}
 	}
 }
@@ -97,7 +97,7 @@ func (x *Index) seek(p wire.MachineSortKey) (n, i int) {
 	if len(x.blocks) == 0 {
 		return 0, 0
 	}
-	n = sort.Search(len(x.blocks)-1, func(n int) bool { return x.blocks[n+1].after(0, p) })
+	n = sort.Search(len(x.blocks)-1, func(n int) bool { return x.blocks[n+1].sortsAfter(0, p) })
 	b := x.blocks[n]
-	return n, sort.Search(len(b.entries), func(i int) bool { return b.after(i, p) })
+	return n, sort.Search(len(b.entries), func(i int) bool { return b.sortsAfter(i, p) })
 }

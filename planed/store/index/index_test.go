@@ -34,7 +34,7 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		Labels:         map[string]string{pick(r, "env", "tier"): pick(r, "", "prod"), "rack": fmt.Sprint(r.IntN(3000))},
 		LastCheckIn:    pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
 		CloneSuspected: seldom(r, true),
-		Deleted:        seldom(r, &machine.Deleted{}),
+		Deleted:        seldom(r, &machine.Deletion{}),
 	}
 
 	row.Reported = machine.Reported{Said: pick(r, "", wire.ReportedRunning, wire.ReportedStopping), ProbedAt: pick(r, time.Time{}, now),
@@ -73,13 +73,13 @@ func TestIndexAgreesWithRows(t *testing.T) {
 		}
 
 		q := Query{Selection: randomSelection(r), LastCheckIn: func(slot uint32) int64 { return max(0, rows[slot].LastCheckIn.UnixMicro()) },
-			Epoch: machine.Epoch{Opened: now.Add(-pick(r, time.Minute, time.Hour)), Alive: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
+			Epoch: machine.Epoch{OpenedAt: now.Add(-pick(r, time.Minute, time.Hour)), LastAliveAt: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
 		var want []wire.MachineSortKey
 		var counts store.Counts
 
 		blocked := 0
 		for _, row := range rows {
-			if q.Selects(row, q.Epoch) {
+			if q.Matches(row, q.Epoch) {
 				want = append(want, wire.MachineSortKey{Name: row.Name, ID: row.ID})
 				counts.Add(row.Traits().State(row.View(q.Policy, q.Epoch, now).Presence), 1)
 				blocked += min(1, len(row.Reported.Blockers))
@@ -102,12 +102,12 @@ func TestIndexAgreesWithRows(t *testing.T) {
 	}
 
 	for slot, row := range rows {
-		row.Deleted = &machine.Deleted{}
+		row.Deleted = &machine.Deletion{}
 		x.Put(row, uint32(slot))
 	}
 
-	if len(x.blocks) > 0 || len(x.terms.numbers) > 0 {
-		t.Errorf("an empty index keeps %d blocks and the terms %v", len(x.blocks), x.terms.numbers)
+	if len(x.blocks) > 0 || len(x.terms.termByPair) > 0 {
+		t.Errorf("an empty index keeps %d blocks and the terms %v", len(x.blocks), x.terms.termByPair)
 	}
 }
 

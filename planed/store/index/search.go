@@ -38,25 +38,25 @@ const blocksPerLock = 32
 // search is one run of a query.
 type search struct {
 	Query
-	visit func(b *block, i, presence int) (more bool) // runs with the lock held
+	onMatch func(b *block, i, presence int) (more bool) // runs with the lock held
 
-	start      string // all selected names start with this text
-	must, not  []term // required and forbidden terms; valid only while the lock is held
-	prepared   bool   // whether prepare has set the fields below
-	selected   byState[bool]
-	since, now int64 // a machine whose last check-in is between these times is present
+	namePrefix          string // all selected names start with this text
+	required, forbidden []term // required and forbidden terms; valid only while the lock is held
+	prepared            bool   // whether prepare has set the fields below
+	selectedStates      byState[bool]
+	presentSince, now   int64 // a machine whose last check-in is between these times is present
 }
 
-// run calls s.visit for each selected entry after the given sort key.
-func (x *Index) run(ctx context.Context, s *search, after wire.MachineSortKey) error {
-	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.HasMachineIDPrefix(s.Prefix) {
-		s.start = s.Prefix
+// runSearch calls s.onMatch for each selected entry after the given sort key.
+func (x *Index) runSearch(ctx context.Context, s *search, after wire.MachineSortKey) error {
+	if s.namePrefix = cmp.Or(s.Name, s.NamePrefix); s.namePrefix == "" && !wire.HasMachineIDPrefix(s.Prefix) {
+		s.namePrefix = s.Prefix
 	}
-	if after.Name < s.start {
-		after = wire.MachineSortKey{Name: s.start}
+	if after.Name < s.namePrefix {
+		after = wire.MachineSortKey{Name: s.namePrefix}
 	}
 
-	for more := true; more; after, more = x.step(s, after) {
+	for more := true; more; after, more = x.searchBlocks(s, after) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -65,18 +65,18 @@ func (x *Index) run(ctx context.Context, s *search, after wire.MachineSortKey) e
 	return nil
 }
 
-// step searches the next blocks. If more is true, the next step must resume after the returned sort key.
-func (x *Index) step(s *search, after wire.MachineSortKey) (last wire.MachineSortKey, more bool) {
+// searchBlocks searches the next blocks. If more is true, the next step must resume after the returned sort key.
+func (x *Index) searchBlocks(s *search, after wire.MachineSortKey) (last wire.MachineSortKey, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 
-	if s.lookUp(&x.terms); slices.Contains(s.must, 0) {
+	if s.resolveTerms(&x.terms); slices.Contains(s.required, 0) {
 		return last, false
 	}
 
 	n, i := x.seek(after)
 	for end := min(n+blocksPerLock, len(x.blocks)); n < end; n, i = n+1, 0 {
-		if !s.block(x.blocks[n], i) {
+		if !s.searchBlock(x.blocks[n], i) {
 			return last, false
 		}
 	}
@@ -89,31 +89,31 @@ func (x *Index) step(s *search, after wire.MachineSortKey) (last wire.MachineSor
 	return b.sortKey(len(b.entries) - 1), true
 }
 
-// lookUp finds the terms that an entry must have, and those that it must not have.
-func (s *search) lookUp(d *dictionary) {
-	s.must, s.not = s.must[:0], s.not[:0]
+// resolveTerms finds the terms that an entry must have, and those that it must not have.
+func (s *search) resolveTerms(d *dictionary) {
+	s.required, s.forbidden = s.required[:0], s.forbidden[:0]
 	for _, c := range s.Labels {
-		if t := d.numbers[c.Key][c.Value]; !c.Negated {
-			s.must = append(s.must, t)
+		if t := d.termByPair[c.Key][c.Value]; !c.Negated {
+			s.required = append(s.required, t)
 		} else if t != 0 {
-			s.not = append(s.not, t)
+			s.forbidden = append(s.forbidden, t)
 		}
 	}
 
 	for _, c := range [...][2]string{{keyOwner, s.Owner}, {keyVersion, s.AgentVersion}, {keyBlocker, s.Blocker}} {
 		if c[1] != "" {
-			s.must = append(s.must, d.numbers[c[0]][c[1]])
+			s.required = append(s.required, d.termByPair[c[0]][c[1]])
 		}
 	}
 }
 
-// block searches a block from entry i on. It returns false if the search has ended.
-func (s *search) block(b *block, i int) bool {
-	possible := containsAll(b.terms, s.must)
-	byName, byTerms := s.start != "" || s.Prefix != "", len(s.must)+len(s.not) > 0
+// searchBlock searches a block from entry i on. It returns false if the search has ended.
+func (s *search) searchBlock(b *block, i int) bool {
+	possible := containsAll(b.terms, s.required)
+	byName, byTerms := s.namePrefix != "" || s.Prefix != "", len(s.required)+len(s.forbidden) > 0
 	candidates, more := make([]int, 0, maxBlock), true
 	for ; i < len(b.entries); i++ {
-		if more = !byName || !s.passed(b.name(i)); !more || !possible {
+		if more = !byName || !s.isPastRange(b.name(i)); !more || !possible {
 			break
 		}
 
@@ -124,7 +124,7 @@ func (s *search) block(b *block, i int) bool {
 		if !s.prepared {
 			s.prepare()
 		}
-		if s.selected[e.traits] != [len(presences)]bool{} {
+		if s.selectedStates[e.traits] != [len(presences)]bool{} {
 			candidates = append(candidates, i)
 		}
 	}
@@ -137,7 +137,7 @@ func (s *search) block(b *block, i int) bool {
 	}
 
 	for n, i := range candidates {
-		if p := s.presence(last[n], b.entries[i].interval); s.selected[b.entries[i].traits][p] && !s.visit(b, i, p) {
+		if p := s.presence(last[n], b.entries[i].interval); s.selectedStates[b.entries[i].traits][p] && !s.onMatch(b, i, p) {
 			return false
 		}
 	}
@@ -145,9 +145,9 @@ func (s *search) block(b *block, i int) bool {
 	return more
 }
 
-// passed reports whether name sorts after every name that the query can match.
-func (s *search) passed(name []byte) bool {
-	return !hasPrefix(name, s.start) || (s.Name != "" && string(name) != s.Name)
+// isPastRange reports whether name sorts after every name that the query can match.
+func (s *search) isPastRange(name []byte) bool {
+	return !hasPrefix(name, s.namePrefix) || (s.Name != "" && string(name) != s.Name)
 }
 
 func (s *search) selectsName(name, id []byte) bool {
@@ -155,16 +155,16 @@ func (s *search) selectsName(name, id []byte) bool {
 }
 
 func (s *search) selectsTerms(have []term) bool {
-	return containsAll(have, s.must) && !slices.ContainsFunc(s.not, func(t term) bool { return slices.Contains(have, t) })
+	return containsAll(have, s.required) && !slices.ContainsFunc(s.forbidden, func(t term) bool { return slices.Contains(have, t) })
 }
 
 // prepare precomputes which states are selected. It runs lazily, so a search for an unknown name skips this
 // work.
 func (s *search) prepare() {
-	s.prepared, s.since, s.now = true, s.Policy.PresentSince(s.Now, s.Epoch).UnixMicro(), s.Now.UnixMicro()
+	s.prepared, s.presentSince, s.now = true, s.Policy.PresenceCutoff(s.Now, s.Epoch).UnixMicro(), s.Now.UnixMicro()
 	for traits := range machine.TraitsLimit {
 		for p, presence := range presences {
-			s.selected[traits][p] = s.SelectsState(traits.State(presence))
+			s.selectedStates[traits][p] = s.MatchesState(traits.State(presence))
 		}
 	}
 }
@@ -174,9 +174,9 @@ func (s *search) presence(last int64, own machine.OwnInterval) int {
 	case last == 0:
 		return never
 	case last > s.now || own != 0:
-		presence, _ := s.Policy.For(own).Presence(time.UnixMicro(last), s.Now, s.Epoch)
+		presence, _ := s.Policy.WithOwnInterval(own).Presence(time.UnixMicro(last), s.Now, s.Epoch)
 		return slices.Index(presences[:], presence)
-	case last < s.since:
+	case last < s.presentSince:
 		return absent
 	}
 	return present
@@ -200,7 +200,7 @@ func (x *Index) Find(ctx context.Context, q Query, after wire.MachineSortKey, li
 	if limit <= 0 {
 		return nil, nil
 	}
-	err = x.run(ctx, &search{Query: q, visit: func(b *block, i, _ int) bool {
+	err = x.runSearch(ctx, &search{Query: q, onMatch: func(b *block, i, _ int) bool {
 		found = append(found, b.sortKey(i))
 		return len(found) < limit
 	}}, after)
@@ -211,7 +211,7 @@ func (x *Index) Find(ctx context.Context, q Query, after wire.MachineSortKey, li
 func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.MachineStats, error) {
 	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
 	groups, rest := map[string]*byState[int]{}, new(byState[int])
-	err := x.run(ctx, &search{Query: q, visit: func(b *block, i, presence int) bool {
+	err := x.runSearch(ctx, &search{Query: q, onMatch: func(b *block, i, presence int) bool {
 		group := rest
 		var terms []term
 		if label != "" || b.entries[i].hasBlockers {
@@ -219,7 +219,7 @@ func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.
 		}
 
 		for _, t := range terms {
-			switch m := &x.terms.meanings[t]; m.key {
+			switch m := &x.terms.pairs[t]; m.key {
 			case keyOwner, keyVersion:
 			case keyBlocker:
 				c.AddBlocker(m.value, presences[presence], 1)
@@ -248,7 +248,7 @@ func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.
 		return counts
 	}
 
-	c.Rest = sum(rest)
+	c.Ungrouped = sum(rest)
 	for value, group := range groups {
 		c.Groups[value] = new(sum(group))
 	}

@@ -12,80 +12,80 @@ type term uint32
 
 // Keys of the terms that are not labels. They cannot collide with label keys, which never start with "@".
 const (
-	reserved   = "@"
-	keyOwner   = reserved + "owner"
-	keyVersion = reserved + "version"
-	keyBlocker = reserved + "blocker"
+	reservedPrefix = "@"
+	keyOwner       = reservedPrefix + "owner"
+	keyVersion     = reservedPrefix + "version"
+	keyBlocker     = reservedPrefix + "blocker"
 )
 
 // dictionary holds the terms that are in use. It drops unused terms, because a machine can report a new version
 // or blocker with every check-in.
 type dictionary struct {
-	numbers  map[string]map[string]term // by key and value
-	meanings []meaning                  // by term
-	free     []term
+	termByPair map[string]map[string]term // by key and value
+	pairs      []termPair                 // by term
+	free       []term
 }
 
-type meaning struct {
+type termPair struct {
 	key, value string
-	uses       int
+	refCount   int
 }
 
 // acquireAll appends the terms of a row in ascending order, and increments their reference counts.
 func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
-	terms = append(terms, d.number(keyOwner, r.Owner), d.number(keyVersion, r.Reported.Version))
+	terms = append(terms, d.intern(keyOwner, r.Owner), d.intern(keyVersion, r.Reported.Version))
 	for key, value := range r.Labels {
-		terms = append(terms, d.number(key, value))
+		terms = append(terms, d.intern(key, value))
 	}
 
 	for _, code := range r.BlockerCodes() {
-		terms = append(terms, d.number(keyBlocker, code))
+		terms = append(terms, d.intern(keyBlocker, code))
 	}
 
 	slices.Sort(terms)
 	terms = slices.Compact(terms) // two blockers can have the same code
 	for _, t := range terms {
-		d.meanings[t].uses++
+		d.pairs[t].refCount++
 	}
 
 	return terms
 }
 
-// number returns the term for a key-value pair, assigning a new one if necessary.
-func (d *dictionary) number(key, value string) term {
-	if t := d.numbers[key][value]; t != 0 {
+// intern returns the term for a key-value pair, assigning a new one if necessary.
+func (d *dictionary) intern(key, value string) term {
+	if t := d.termByPair[key][value]; t != 0 {
 		return t
 	}
-	if d.numbers == nil {
-		d.numbers, d.meanings = map[string]map[string]term{}, make([]meaning, 1)
+	if d.termByPair == nil {
+		d.termByPair, d.pairs = map[string]map[string]term{}, make([]termPair, 1)
 	}
 
 	key, value = strings.Clone(key), strings.Clone(value) // a substring would keep its whole record in memory
-	t := term(len(d.meanings))
+	t := term(len(d.pairs))
 	if last := len(d.free) - 1; last >= 0 {
 		t, d.free = d.free[last], d.free[:last]
 	} else {
-		d.meanings = append(d.meanings, meaning{})
+		d.pairs = append(d.pairs, termPair{})
 	}
 
-	if d.numbers[key] == nil {
-		d.numbers[key] = map[string]term{}
+	if d.termByPair[key] == nil {
+		d.termByPair[key] = map[string]term{}
 	}
 
-	d.numbers[key][value], d.meanings[t] = t, meaning{key: key, value: value}
+	d.termByPair[key][value], d.pairs[t] = t, termPair{key: key, value: value}
 	return t
 }
 
 func (d *dictionary) release(terms []term) {
 	for _, t := range terms {
-		m := &d.meanings[t]
-		if m.uses--; m.uses > 0 {
+		m := &d.pairs[t]
+		if m.refCount--; m.refCount > 0 {
 			continue
 		}
-		if delete(d.numbers[m.key], m.value); len(d.numbers[m.key]) == 0 {
-			delete(d.numbers, m.key)
+		if delete(d.termByPair[m.key], m.value); len(d.termByPair[m.key]) == 0 {
+			delete(d.termByPair, m.key)
 		}
-		*m, d.free = meaning{}, append(d.free, t)
+		*m, d.free = termPair{}, append(d.free, t)
 	}
 }
 
@@ -94,10 +94,10 @@ func (x *Index) Labels(prefix string, limit int) []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	key, start, hasValue := strings.Cut(prefix, "=")
-	if !hasValue || strings.HasPrefix(key, reserved) {
-		return firstKeys(x.terms.numbers, key, limit)
+	if !hasValue || strings.HasPrefix(key, reservedPrefix) {
+		return firstKeys(x.terms.termByPair, key, limit)
 	}
-	words := firstKeys(x.terms.numbers[key], start, limit)
+	words := firstKeys(x.terms.termByPair[key], start, limit)
 	for i := range words {
 		words[i] = key + "=" + words[i]
 	}
@@ -108,7 +108,7 @@ func (x *Index) Labels(prefix string, limit int) []string {
 func firstKeys[V any](m map[string]V, prefix string, limit int) (keys []string) {
 	for k := range m {
 		pastLimit := len(keys) == limit && (limit == 0 || k > keys[limit-1])
-		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reserved) || pastLimit {
+		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reservedPrefix) || pastLimit {
 			continue
 		}
 		i, _ := slices.BinarySearch(keys, k)

@@ -16,10 +16,10 @@ import (
 type limitRecord struct {
 	Orders bool      `json:"orders,omitempty"`
 	Until  time.Time `json:"until,omitzero"`
-	machine.Publishing
+	machine.PublishScope
 }
 
-func (r limitRecord) ended(now time.Time) bool { return !r.Until.IsZero() && !now.Before(r.Until) }
+func (r limitRecord) isExpired(now time.Time) bool { return !r.Until.IsZero() && !now.Before(r.Until) }
 
 // withLimits gives the session of a limited person the present limits of its key. It returns ErrNotFound after the key's end.
 func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, error) {
@@ -28,16 +28,16 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 	}
 
 	limit, found, err := get[limitRecord](t, KeyLimits, who.Key)
-	if err != nil || !found || limit.ended(now) {
+	if err != nil || !found || limit.isExpired(now) {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 
-	who.Publishes = limit.Publishing
+	who.Publishes = limit.PublishScope
 	who.Scopes = []string{wire.ScopeRead}
 	if limit.Orders {
 		who.Scopes = append(who.Scopes, wire.ScopeOrder)
 	}
-	if limit.ended(who.ExpiresAt) {
+	if limit.isExpired(who.ExpiresAt) {
 		who.ExpiresAt = limit.Until
 	}
 
@@ -45,7 +45,7 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 }
 
 // setAccess applies a wire.AccessRequest. Every refusal comes before the first write.
-func (s *Ledger) setAccess(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Core) setAccess(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
 	p, exists, err := get[personRecord](t.Tx, Persons, c.Name)
 	if err != nil {
 		return err
@@ -110,9 +110,9 @@ func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) 
 	return others, nil
 }
 
-func (s *Ledger) createPerson(t *tx, c store.PersonChange, p personRecord) error {
+func (s *Core) createPerson(t *tx, c store.PersonChange, p personRecord) error {
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
-	if _, err := s.endLeftBehind(t, c); err != nil { // a removed person with the same name may have left orders behind
+	if _, err := s.cancelLeftoverOrders(t, c); err != nil { // a removed person with the same name may have left orders behind
 		return err
 	}
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.create", map[string]string{"role": p.Role, "invited_by": c.By.Actor}))
@@ -134,7 +134,7 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 		return nil
 	}
 
-	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), Publishing: key.Publishes}))
+	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), PublishScope: key.Publishes}))
 	detail := map[string]string{"key": key.Fingerprint, "view": strconv.FormatBool(key.View)}
 	if !key.Until.IsZero() {
 		detail["until"] = wire.Time{Time: key.Until}.String()
@@ -144,11 +144,11 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 }
 
 // ExpiringKeys implements store.Principals.
-func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error) {
+func (s *Core) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.ExpiringKey, error) {
 	return view(ctx, s, func(t Reader) (keys []wire.ExpiringKey, _ error) {
 		ends := map[string]time.Time{}
 		err := each(t, KeyLimits, func(fingerprint string, limit limitRecord) error {
-			if !limit.ended(now) && limit.ended(now.Add(wire.JobExpiryNotice)) {
+			if !limit.isExpired(now) && limit.isExpired(now.Add(wire.JobExpiryNotice)) {
 				ends[fingerprint] = limit.Until
 			}
 			return nil
@@ -158,7 +158,7 @@ func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.Expiri
 			key, _, keyErr := get[keyRecord](t, Keys, fingerprint)
 			person, _, personErr := get[personRecord](t, Persons, key.Person)
 			err = cmp.Or(err, keyErr, personErr)
-			if person.Role == wire.RoleLimited && !person.locked() {
+			if person.Role == wire.RoleLimited && !person.isLocked() {
 				keys = append(keys, wire.ExpiringKey{Person: key.Person, Until: wire.Time{Time: until}})
 			}
 		}

@@ -19,47 +19,47 @@ import (
 
 // batchCache holds the batches that one operation uses, so that each is read, reviewed and written once. In a transaction,
 // transact writes the changed batches at the end. In a snapshot, the changes only make the result correct, and
-// batchCache.stale names the batches that a transaction should update.
+// batchCache.staleBatches names the batches that a transaction should update.
 type batchCache struct {
 	Reader
-	opened   time.Time                // see order.Order.Silent
-	put      func(*order.Order) error // takes note of an order that a planed without batches has changed
-	batches  map[uint64]*order.Batch  // nil for a batch that does not exist
-	reviewed map[uint64]bool
-	changed  map[uint64]bool
-	leftover map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
-	failed   []*order.Batch  // the batches that have failed in this operation
-	events   []audit.Event   // of the reviews
-	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
+	storeOpenedAt time.Time                // see order.Order.IsSilent
+	putOrder      func(*order.Order) error // takes note of an order that a planed without batches has changed
+	batches       map[uint64]*order.Batch  // nil for a batch that does not exist
+	reviewed      map[uint64]bool
+	changed       map[uint64]bool
+	needsCatchUp  map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
+	failed        []*order.Batch  // the batches that have failed in this operation
+	events        []audit.Event   // of the reviews
+	now           time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 
-	unhealthy map[wire.ReleaseMark]bool // see heldForHealth
+	unhealthy map[wire.ReleaseMark]bool // see isHeldForHealth
 	rows      map[string]*machine.Row   // see loadRows
 }
 
 // newBatchCache returns the cache for a snapshot.
-func (s *Ledger) newBatchCache(t Reader) *batchCache {
-	b := &batchCache{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
-		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{},
+func (s *Core) newBatchCache(t Reader) *batchCache {
+	b := &batchCache{Reader: t, storeOpenedAt: s.backend.Epoch().OpenedAt, batches: map[uint64]*order.Batch{},
+		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, needsCatchUp: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{},
 		rows: map[string]*machine.Row{}}
-	b.put = func(o *order.Order) error {
-		_, err := b.note(o)
+	b.putOrder = func(o *order.Order) error {
+		_, err := b.recordOrderChange(o)
 		return err
 	}
 	return b
 }
 
 // batchCacheOf returns the cache of a transaction.
-func (s *Ledger) batchCacheOf(t *tx) *batchCache {
+func (s *Core) batchCacheOf(t *tx) *batchCache {
 	if t.cache == nil {
 		t.cache = s.newBatchCache(t.Tx)
-		t.cache.put = func(o *order.Order) error { return s.putOrder(t, o) }
+		t.cache.putOrder = func(o *order.Order) error { return s.putOrder(t, o) }
 	}
 	return t.cache
 }
 
-// stale returns the batches whose records, or whose orders, are behind what the cache knows.
-func (b *batchCache) stale() []uint64 {
-	return slices.AppendSeq(slices.Collect(maps.Keys(b.changed)), maps.Keys(b.leftover))
+// staleBatches returns the batches whose records, or whose orders, are behind what the cache knows.
+func (b *batchCache) staleBatches() []uint64 {
+	return slices.AppendSeq(slices.Collect(maps.Keys(b.changed)), maps.Keys(b.needsCatchUp))
 }
 
 func batchKey(submitter, id string) []byte { return []byte(id + "/" + submitter) }
@@ -77,8 +77,8 @@ func decodeBatch(number, v []byte) (*order.Batch, error) {
 	return b, nil
 }
 
-// batch returns nil if there is no such batch.
-func (b *batchCache) batch(number uint64) (batch *order.Batch, err error) {
+// byNumber returns nil if there is no such batch.
+func (b *batchCache) byNumber(number uint64) (batch *order.Batch, err error) {
 	batch, known := b.batches[number]
 	if known || number == 0 {
 		return batch, nil
@@ -92,13 +92,13 @@ func (b *batchCache) batch(number uint64) (batch *order.Batch, err error) {
 	return batch, nil
 }
 
-// named returns a person's batch with this ID, or nil.
-func (b *batchCache) named(submitter, id string) (*order.Batch, error) {
+// byID returns a person's batch with this ID, or nil.
+func (b *batchCache) byID(submitter, id string) (*order.Batch, error) {
 	number := b.Get(BatchIDs, batchKey(submitter, id))
 	if len(number) != 8 {
 		return nil, nil
 	}
-	return b.batch(binary.BigEndian.Uint64(number))
+	return b.byNumber(binary.BigEndian.Uint64(number))
 }
 
 // currentOrder returns a machine's current order in a batch, or nil.
@@ -114,16 +114,16 @@ func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) 
 	return o, err
 }
 
-// note tells an order's batch that the order has changed.
-func (b *batchCache) note(o *order.Order) ([]audit.Event, error) {
-	batch, err := b.batch(o.Extra.BatchNumber)
+// recordOrderChange tells an order's batch that the order has changed.
+func (b *batchCache) recordOrderChange(o *order.Order) ([]audit.Event, error) {
+	batch, err := b.byNumber(o.Extra.BatchNumber)
 	if batch == nil {
 		return nil, err
 	}
 
 	b.now = order.Later(b.now, o.EndedAt)
 	open := batch.Closed == ""
-	events := batch.Note(o, b.now)
+	events := batch.RecordOrderChange(o, b.now)
 	if open && batch.Closed != "" {
 		b.failed = append(b.failed, batch)
 	}
@@ -132,9 +132,9 @@ func (b *batchCache) note(o *order.Order) ([]audit.Event, error) {
 	return events, nil
 }
 
-// review compares the orders in flight with their records, and finds out which machines are silent. Batch.Gate is
+// reviewInFlight compares the orders in flight with their records, and finds out which machines are silent. Batch.HoldReason is
 // correct only afterwards.
-func (b *batchCache) review(batch *order.Batch, now time.Time) error {
+func (b *batchCache) reviewInFlight(batch *order.Batch, now time.Time) error {
 	if b.reviewed[batch.Number] {
 		return nil
 	}
@@ -159,21 +159,21 @@ func (b *batchCache) review(batch *order.Batch, now time.Time) error {
 	}
 
 	for _, o := range returned {
-		if err := b.put(o); err != nil {
+		if err := b.putOrder(o); err != nil {
 			return err
 		}
 	}
 
-	b.PrefetchRenewals(batch.Overdue(now))
-	if batch.Listen(b.Renewed, now, b.opened) {
+	b.PrefetchRenewals(batch.OverdueOrders(now))
+	if batch.UpdateSilence(b.RenewedAt, now, b.storeOpenedAt) {
 		b.changed[batch.Number] = true
 	}
 
-	return b.observe(batch, now)
+	return b.refreshHolds(batch, now)
 }
 
-// observe compares the holds of a batch with the rows of their machines.
-func (b *batchCache) observe(batch *order.Batch, now time.Time) error {
+// refreshHolds compares the holds of a batch with the rows of their machines.
+func (b *batchCache) refreshHolds(batch *order.Batch, now time.Time) error {
 	var machines []string
 	for _, h := range batch.Holds {
 		machines = append(machines, h.Machine)
@@ -185,7 +185,7 @@ func (b *batchCache) observe(batch *order.Batch, now time.Time) error {
 	}
 
 	open := batch.Closed == ""
-	changed, events := batch.Observe(rows, now, b.opened)
+	changed, events := batch.UpdateHolds(rows, now, b.storeOpenedAt)
 	if changed {
 		b.changed[batch.Number] = true
 	}
@@ -198,13 +198,13 @@ func (b *batchCache) observe(batch *order.Batch, now time.Time) error {
 }
 
 // pacedQueue returns a machine's queue, with what the batches say about each order.
-func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, error) {
+func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.QueueEntry, error) {
 	queue, err := QueueOf(b, machine)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := markHeld(b, queue); err != nil {
+	if err := markRolledBack(b, queue); err != nil {
 		return nil, err
 	}
 
@@ -218,7 +218,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 	b.PrefetchKeys(Batches, numberKeys(numbers))
 	for i := range queue {
 		e := &queue[i]
-		batch, err := b.batch(e.Extra.BatchNumber)
+		batch, err := b.byNumber(e.Extra.BatchNumber)
 		if err != nil {
 			return nil, err
 		}
@@ -226,7 +226,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 			continue
 		}
 
-		if err := b.review(batch, now); err != nil {
+		if err := b.reviewInFlight(batch, now); err != nil {
 			return nil, err
 		}
 
@@ -234,31 +234,31 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 			if err := b.loadRows(machine); err != nil {
 				return nil, err
 			}
-			e.Outdated = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
+			e.BasisConflicts = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
 		}
 
-		if e.HeedsHealth() {
-			if e.Unhealthy, err = b.heldForHealth(*e.Extra.Release); err != nil {
+		if e.RespectsHealthHold() {
+			if e.Unhealthy, err = b.isHeldForHealth(*e.Extra.Release); err != nil {
 				return nil, err
 			}
 		}
 
-		e.Small = batch.Small()
+		e.InSmallBatch = batch.IsSmall()
 		e.FreesSlotSoon = batch.FreesSlotSoon(now)
 		e.VersionEstimate = batch.VersionEstimate()
 		e.Pollers = batch.Pollers()
 
-		e.Closed = batch.Closed != ""
+		e.BatchClosed = batch.Closed != ""
 		switch {
-		case !e.Closed:
-			e.Gate = batch.Gate()
+		case !e.BatchClosed:
+			e.HoldReason = batch.HoldReason()
 		case !e.Claimed:
-			e.Gate = wire.OrderBatchFailed
-			b.leftover[batch.Number] = true
+			e.HoldReason = wire.OrderBatchFailed
+			b.needsCatchUp[batch.Number] = true
 		}
 	}
 
-	order.Arrange(queue, now)
+	order.ApplyReleaseRules(queue, now)
 	return queue, nil
 }
 
@@ -273,13 +273,13 @@ func (b *batchCache) loadRows(machines ...string) error {
 	return err
 }
 
-// recall fills in what order.Order.Silent needs.
-func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
+// fillSilenceInputs fills in what order.Order.IsSilent needs.
+func (b *batchCache) fillSilenceInputs(orders []*order.Order, now time.Time) error {
 	if err := b.findAwaited(orders); err != nil {
 		return err
 	}
 
-	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.WithMachine() && o.Awaits == "" })
+	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.IsHeldByMachine() && o.Awaits == "" })
 	var numbers, batches []uint64
 	for _, o := range occupying {
 		numbers, batches = append(numbers, o.Number), append(batches, o.Extra.BatchNumber)
@@ -288,8 +288,8 @@ func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 	b.PrefetchRenewals(numbers)
 	b.PrefetchKeys(Batches, numberKeys(batches))
 	for _, o := range occupying {
-		o.RenewedAt = b.Renewed(o.Number)
-		batch, err := b.batch(o.Extra.BatchNumber)
+		o.RenewedAt = b.RenewedAt(o.Number)
+		batch, err := b.byNumber(o.Extra.BatchNumber)
 		if err != nil {
 			return err
 		}
@@ -297,10 +297,10 @@ func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 			continue
 		}
 
-		if err := b.review(batch, now); err != nil {
+		if err := b.reviewInFlight(batch, now); err != nil {
 			return err
 		}
-		o.Unheard = batch.Silent(o.Number)
+		o.FoundSilent = batch.IsOrderSilent(o.Number)
 	}
 
 	return nil
@@ -308,7 +308,7 @@ func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 
 // findAwaited sets Order.Awaits.
 func (b *batchCache) findAwaited(orders []*order.Order) error {
-	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.Return == order.Return{} })
+	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.Return == order.ReturnCondition{} })
 	rows, err := b.Machines(machinesOf(expected))
 	for _, o := range expected {
 		if r := rows[o.Machine]; r != nil && r.Deleted == nil {
@@ -318,10 +318,10 @@ func (b *batchCache) findAwaited(orders []*order.Order) error {
 	return err
 }
 
-// describe fills in what a view of these orders needs besides their records: when their machines last reported, and for
+// fillViewFields fills in what a view of these orders needs besides their records: when their machines last reported, and for
 // what they wait.
-func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
-	if err := b.recall(orders, now); err != nil {
+func (b *batchCache) fillViewFields(orders []*order.Order, now time.Time) error {
+	if err := b.fillSilenceInputs(orders, now); err != nil {
 		return err
 	}
 
@@ -341,7 +341,7 @@ func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
 	}
 
 	b.PrefetchKeys(Batches, numberKeys(batches))
-	queues := map[string][]order.Entry{}
+	queues := map[string][]order.QueueEntry{}
 	for _, o := range waiting {
 		if queues[o.Machine] == nil {
 			queue, err := b.pacedQueue(o.Machine, now)
@@ -350,7 +350,7 @@ func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
 			}
 			queues[o.Machine] = queue
 		}
-		o.Explain(queues[o.Machine], now)
+		o.SetWaitReasons(queues[o.Machine], now)
 	}
 
 	return nil
@@ -366,9 +366,9 @@ func currentOrders(t Reader, batch uint64) ([]*order.Order, error) {
 }
 
 // tally counts the current orders of a batch that a person may see.
-func (b *batchCache) tally(batch *order.Batch, by machine.By, now time.Time) (order.Tally, error) {
+func (b *batchCache) tally(batch *order.Batch, by machine.Requester, now time.Time) (order.Tally, error) {
 	tally := order.NewTally()
-	if err := b.review(batch, now); err != nil {
+	if err := b.reviewInFlight(batch, now); err != nil {
 		return tally, err
 	}
 
@@ -377,16 +377,16 @@ func (b *batchCache) tally(batch *order.Batch, by machine.By, now time.Time) (or
 		return tally, err
 	}
 
-	if err := b.recall(orders, now); err != nil {
+	if err := b.fillSilenceInputs(orders, now); err != nil {
 		return tally, err
 	}
 
 	for _, o := range orders {
-		if o.Unnoted() || (o.State == wire.OrderWaiting && batch.Closed != "") {
-			b.leftover[batch.Number] = true
+		if o.IsBatchStale() || (o.State == wire.OrderWaiting && batch.Closed != "") {
+			b.needsCatchUp[batch.Number] = true
 		}
-		if o.Sees(by) {
-			tally.Add(o, now, b.opened)
+		if o.VisibleTo(by) {
+			tally.Add(o, now, b.storeOpenedAt)
 		}
 	}
 
@@ -395,7 +395,7 @@ func (b *batchCache) tally(batch *order.Batch, by machine.By, now time.Time) (or
 
 // putBatches writes the batches that a transaction has changed. It records the result of a batch whose last order has
 // ended, and deletes a batch whose last order is gone.
-func (s *Ledger) putBatches(t *tx) error {
+func (s *Core) putBatches(t *tx) error {
 	for _, number := range slices.Sorted(maps.Keys(t.cache.changed)) {
 		b := t.cache.batches[number]
 		if b.Machines == 0 {
@@ -405,14 +405,14 @@ func (s *Ledger) putBatches(t *tx) error {
 
 		if b.Open == 0 && b.Result == nil {
 			now := order.Later(t.cache.now, b.SubmittedAt)
-			tally, err := t.cache.tally(b, machine.By{Owner: true}, now)
+			tally, err := t.cache.tally(b, machine.Requester{IsOwner: true}, now)
 			if err != nil {
 				return err
 			}
 			t.Append(b.Finish(tally, now)...)
 		}
 
-		if err := t.judgeRelease(b); err != nil {
+		if err := t.updateReleaseStatus(b); err != nil {
 			return err
 		}
 		t.Put(Batches, SeqKey(number), mustJSON(b))

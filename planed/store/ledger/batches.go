@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// batchesNamed returns the numbers of the batches with this ID. An empty submitter selects all persons.
-func batchesNamed(t Reader, id, submitter string) ([]uint64, error) {
+// batchNumbersByID returns the numbers of the batches with this ID. An empty submitter selects all persons.
+func batchNumbersByID(t Reader, id, submitter string) ([]uint64, error) {
 	if submitter == "" {
 		return numbersUnder(t, BatchIDs, batchKey("", id))
 	}
@@ -28,9 +28,9 @@ func batchesNamed(t Reader, id, submitter string) ([]uint64, error) {
 	return []uint64{binary.BigEndian.Uint64(number)}, nil
 }
 
-// ordersOfBatches returns the numbers of the current orders in the batches that batchesNamed finds.
+// ordersOfBatches returns the numbers of the current orders in the batches that batchNumbersByID finds.
 func ordersOfBatches(t Reader, id, submitter string) (all []uint64, err error) {
-	batches, err := batchesNamed(t, id, submitter)
+	batches, err := batchNumbersByID(t, id, submitter)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func ordersOfBatches(t Reader, id, submitter string) (all []uint64, err error) {
 }
 
 // Batch implements store.Orders.
-func (s *Ledger) Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error) {
+func (s *Core) Batch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (wire.Batch, error) {
 	found, err := s.Batches(ctx, store.BatchFilter{Submitter: submitter, ID: id, Limit: 1, Now: now}, by)
 	if err != nil {
 		return wire.Batch{}, err
@@ -59,17 +59,17 @@ func (s *Ledger) Batch(ctx context.Context, submitter, id string, by machine.By,
 }
 
 // Batches implements store.Orders.
-func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error) {
+func (s *Core) Batches(ctx context.Context, f store.BatchFilter, by machine.Requester) ([]wire.Batch, error) {
 	all := []wire.Batch{}
 	var abouts map[uint64]*wire.BatchAbout
 	candidates, err := view(ctx, s, func(t Reader) (found []*order.Batch, err error) {
-		if by, err = joined(t, by); err != nil {
+		if by, err = withJoinTime(t, by); err != nil {
 			return nil, err
 		}
 		if found, err = findBatches(t, f, by); err != nil {
 			return nil, err
 		}
-		abouts, err = aboutsOf(t, found)
+		abouts, err = batchAbouts(t, found)
 		return found, err
 	})
 	if err != nil {
@@ -83,7 +83,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 
 		// A list trusts the stored result. A request for one ID reads the orders, because a planed without batches can
 		// have corrected an outcome.
-		if b.Result != nil && b.SeesAll(by) && f.ID == "" {
+		if b.Result != nil && b.FullyVisibleTo(by) && f.ID == "" {
 			v := b.View(b.Result.Tally, by)
 			v.About = abouts[b.Number]
 			all = append(all, v)
@@ -108,7 +108,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 }
 
 // findBatches returns the batches that match the filter and may have an order that the person sees, newest first.
-func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.Batch, err error) {
+func findBatches(t Reader, f store.BatchFilter, by machine.Requester) (found []*order.Batch, err error) {
 	var hint []byte
 	if !by.ManagesAll() {
 		hint = mustJSON(by.Person)
@@ -119,7 +119,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 
 	consider := func(k, v []byte) error {
 		if len(found) == 2*f.Limit { // allow for batches in which the person sees no order after all
-			return errEnough
+			return errStopScan
 		}
 		if v == nil || !bytes.Contains(v, hint) {
 			return nil
@@ -131,9 +131,9 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 		}
 
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
-		isPaused := b.Closed == "" && b.Result == nil && b.Gate() == wire.OrderWaitsSilent
+		isPaused := b.Closed == "" && b.Result == nil && b.HoldReason() == wire.OrderWaitsSilent
 		selected = selected && (!f.Paused || isPaused)
-		if selected && (b.SeesAll(by) || slices.Contains(b.Owners, by.Person)) {
+		if selected && (b.FullyVisibleTo(by) || slices.Contains(b.Owners, by.Person)) {
 			found = append(found, b)
 		}
 
@@ -143,17 +143,17 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 	if f.ID == "" {
 		err = t.Scan(Batches, Range{Before: SeqKey(math.MaxInt64), Hint: hint}, consider)
 	} else {
-		err = eachBatchNamed(t, f, consider)
+		err = eachBatchByID(t, f, consider)
 	}
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopScan) {
 		err = nil
 	}
 
 	return found, err
 }
 
-func eachBatchNamed(t Reader, f store.BatchFilter, visit func(k, v []byte) error) error {
-	numbers, err := batchesNamed(t, f.ID, f.Submitter)
+func eachBatchByID(t Reader, f store.BatchFilter, visit func(k, v []byte) error) error {
+	numbers, err := batchNumbersByID(t, f.ID, f.Submitter)
 	if err != nil {
 		return err
 	}
@@ -167,16 +167,16 @@ func eachBatchNamed(t Reader, f store.BatchFilter, visit func(k, v []byte) error
 }
 
 // viewBatch also returns the batches that need catchUp. The view counts no order if the batch is gone.
-func (s *Ledger) viewBatch(ctx context.Context, number uint64, by machine.By, now time.Time) (v wire.Batch, stale []uint64, err error) {
+func (s *Core) viewBatch(ctx context.Context, number uint64, by machine.Requester, now time.Time) (v wire.Batch, stale []uint64, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		cache := s.newBatchCache(t)
-		b, err := cache.batch(number)
+		b, err := cache.byNumber(number)
 		if b == nil {
 			return err
 		}
 		tally, err := cache.tally(b, by, now)
 		v = b.View(tally, by)
-		stale = cache.stale()
+		stale = cache.staleBatches()
 		return err
 	})
 
@@ -185,7 +185,7 @@ func (s *Ledger) viewBatch(ctx context.Context, number uint64, by machine.By, no
 
 // catchUpAll calls catchUp for each batch, and reports whether one call has succeeded. It ignores errors, so that a
 // batch can be read while the store cannot write.
-func (s *Ledger) catchUpAll(ctx context.Context, numbers []uint64, now time.Time) (some bool) {
+func (s *Core) catchUpAll(ctx context.Context, numbers []uint64, now time.Time) (some bool) {
 	slices.Sort(numbers)
 	for _, number := range slices.Compact(numbers) {
 		err := s.catchUp(ctx, number, now)
@@ -196,12 +196,12 @@ func (s *Ledger) catchUpAll(ctx context.Context, numbers []uint64, now time.Time
 
 // catchUp does the work on a batch that a crash has interrupted or that a planed without batches has left undone. It
 // takes note of the orders that have ended and of silent machines, and cancels the waiting orders of a closed batch.
-func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) error {
+func (s *Core) catchUp(ctx context.Context, number uint64, now time.Time) error {
 	var unnoted []uint64
 	var outdated, closed bool
 	err := s.backend.View(ctx, func(t Reader) error {
 		cache := s.newBatchCache(t)
-		b, err := cache.batch(number)
+		b, err := cache.byNumber(number)
 		if b == nil {
 			return err
 		}
@@ -212,12 +212,12 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 		}
 
 		for _, o := range orders {
-			if o.Unnoted() {
+			if o.IsBatchStale() {
 				unnoted = append(unnoted, o.Number)
 			}
 		}
 
-		err = cache.review(b, now)
+		err = cache.reviewInFlight(b, now)
 		outdated = cache.changed[number]
 		closed = b.Closed != ""
 		return err
@@ -227,8 +227,8 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 	}
 
 	for outdated || len(unnoted) > 0 {
-		group := unnoted[:min(perGroup, len(unnoted))]
-		if err := s.do(ctx, func(t *tx) error { return s.noteOrders(t, number, group, now) }); err != nil {
+		group := unnoted[:min(cleanupGroupSize, len(unnoted))]
+		if err := s.update(ctx, func(t *tx) error { return s.recordMissedOrders(t, number, group, now) }); err != nil {
 			return err
 		}
 		unnoted = unnoted[len(group):]
@@ -236,20 +236,20 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 	}
 
 	if closed {
-		_, err = s.emptyBatch(ctx, number, now)
+		_, err = s.cancelWaitingOrders(ctx, number, now)
 	}
 
 	return err
 }
 
-// noteOrders reviews a batch, and tells it about those of the orders that it has missed.
-func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time) error {
-	b, err := s.batchCacheOf(t).batch(batch)
+// recordMissedOrders reviews a batch, and tells it about those of the orders that it has missed.
+func (s *Core) recordMissedOrders(t *tx, batch uint64, numbers []uint64, now time.Time) error {
+	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return err
 	}
 
-	if err := t.cache.review(b, now); err != nil {
+	if err := t.cache.reviewInFlight(b, now); err != nil {
 		return err
 	}
 
@@ -259,7 +259,7 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 	}
 
 	for _, o := range orders {
-		if !o.Unnoted() {
+		if !o.IsBatchStale() {
 			continue
 		}
 		if err := s.putOrder(t, o); err != nil {
@@ -270,9 +270,9 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 	return nil
 }
 
-// emptyBatch cancels the waiting orders of a batch, as long as the batch is closed. It first stops the batches that
+// cancelWaitingOrders cancels the waiting orders of a batch, as long as the batch is closed. It first stops the batches that
 // catch up with its version, because nothing repeats it once the batch is empty.
-func (s *Ledger) emptyBatch(ctx context.Context, number uint64, now time.Time) (cancelled int, err error) {
+func (s *Core) cancelWaitingOrders(ctx context.Context, number uint64, now time.Time) (cancelled int, err error) {
 	if err := s.stopCatchingUp(ctx, number, now); err != nil {
 		return 0, err
 	}
@@ -280,17 +280,17 @@ func (s *Ledger) emptyBatch(ctx context.Context, number uint64, now time.Time) (
 		if b.Closed == "" { // a retry has begun
 			return nil
 		}
-		return b.Withdraw(o, now)
+		return b.WithdrawOrder(o, now)
 	})
 }
 
 // endWaiting calls "end" for each waiting order of a batch, in several small transactions. The function returns no
 // events for an order that it leaves alone. endWaiting returns how many orders it has ended.
-func (s *Ledger) endWaiting(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
+func (s *Core) endWaiting(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
 	waiting, err := view(ctx, s, func(t Reader) ([]*order.Order, error) { return currentOrders(t, batch) })
 	waiting = slices.DeleteFunc(waiting, func(o *order.Order) bool { return o.State != wire.OrderWaiting })
-	for group := range slices.Chunk(waiting, perGroup) {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endGroup(t, batch, group, now, end) })
+	for group := range slices.Chunk(waiting, cleanupGroupSize) {
+		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endGroup(t, batch, group, now, end) })
 		if err != nil {
 			return total, err
 		}
@@ -299,8 +299,8 @@ func (s *Ledger) endWaiting(ctx context.Context, batch uint64, now time.Time, en
 	return total, err
 }
 
-func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
-	b, err := s.batchCacheOf(t).batch(batch)
+func (s *Core) endGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
+	b, err := s.batchCacheOf(t).byNumber(batch)
 	if b == nil {
 		return 0, err
 	}
@@ -332,7 +332,7 @@ func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Ti
 		if len(events) == 0 {
 			continue
 		}
-		if err := errors.Join(s.putOrder(t, o, events...), s.requeue(t, o.Machine)); err != nil {
+		if err := errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, o.Machine)); err != nil {
 			return 0, err
 		}
 		if o.State == wire.OrderCancelled {
@@ -344,14 +344,14 @@ func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Ti
 }
 
 // CancelBatch implements store.Orders.
-func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (out wire.BatchCancelAnswer, err error) {
+func (s *Core) CancelBatch(ctx context.Context, submitter, id string, by machine.Requester, now time.Time) (out wire.BatchCancelAnswer, err error) {
 	type outcome struct {
 		batch *order.Batch
-		by    machine.By
+		by    machine.Requester
 	}
 
-	found, err := doFor(ctx, s, func(t *tx) (out outcome, err error) {
-		if out.by, err = t.caller(by); err != nil {
+	found, err := updateWithResult(ctx, s, func(t *tx) (out outcome, err error) {
+		if out.by, err = t.verifyCaller(by); err != nil {
 			return out, err
 		}
 		out.batch, err = s.closeBatch(t, submitter, id, out.by, now)
@@ -361,11 +361,11 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 		return out, err
 	}
 
-	if found.batch.SeesAll(found.by) {
-		out.Cancelled, err = s.emptyBatch(ctx, found.batch.Number, now)
+	if found.batch.FullyVisibleTo(found.by) {
+		out.Cancelled, err = s.cancelWaitingOrders(ctx, found.batch.Number, now)
 	} else {
 		out.Cancelled, err = s.endWaiting(ctx, found.batch.Number, now, func(_ *order.Batch, o *order.Order) []audit.Event {
-			if !o.Sees(found.by) {
+			if !o.VisibleTo(found.by) {
 				return nil
 			}
 			return o.Withdraw("", by.Actor, now)
@@ -385,14 +385,14 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 }
 
 // closeBatch returns a batch, and closes it if the person may see all of it.
-func (s *Ledger) closeBatch(t *tx, submitter, id string, by machine.By, now time.Time) (*order.Batch, error) {
-	b, err := s.batchCacheOf(t).named(submitter, id)
+func (s *Core) closeBatch(t *tx, submitter, id string, by machine.Requester, now time.Time) (*order.Batch, error) {
+	b, err := s.batchCacheOf(t).byID(submitter, id)
 	switch {
 	case err != nil:
 		return nil, err
-	case b == nil, !b.SeesAll(by) && !slices.Contains(b.Owners, by.Person):
+	case b == nil, !b.FullyVisibleTo(by) && !slices.Contains(b.Owners, by.Person):
 		return nil, store.ErrNotFound
-	case !b.SeesAll(by):
+	case !b.FullyVisibleTo(by):
 		return b, nil
 	}
 

@@ -17,27 +17,27 @@ import (
 )
 
 // ClaimOrder implements store.Orders.
-func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
+func (s *Core) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
 	validity, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
-	if err != nil || !accepted(validity) {
+	if err != nil || !isAccepted(validity) {
 		return store.OrderOffer{Validity: validity}, err
 	}
 
 	if unchanged {
-		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
+		next, err := RunWithResult(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaimDelay(t, req, c) })
 		if next != 0 && next < max(req.MinInterval, 2*order.FastPollInterval) {
 			// Refund most of the cost, so that a machine can follow the invitation but cannot ask without limit.
 			s.refund(ctx, req, req.MinInterval*3/4)
 		}
 		if err != nil || next != 0 {
-			return store.OrderOffer{Validity: validity, Next: next}, err
+			return store.OrderOffer{Validity: validity, NextPollIn: next}, err
 		}
 	}
 
 	return transactWithRefund(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
-		r, validity, err := s.use(t, req.Machine, req.Presented, req.At)
-		out = store.OrderOffer{Validity: validity, Next: order.IdlePollInterval}
-		if err != nil || !accepted(validity) || r.CloneSuspected {
+		r, validity, err := s.useCredential(t, req.Machine, req.Presented, req.At)
+		out = store.OrderOffer{Validity: validity, NextPollIn: order.IdlePollInterval}
+		if err != nil || !isAccepted(validity) || r.CloneSuspected {
 			return out, err
 		}
 		err = s.claimOrder(t, r, req, c, &out)
@@ -45,11 +45,13 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	})
 }
 
-func accepted(s machinecred.Validity) bool { return s == machinecred.Current || s == machinecred.Next }
+func isAccepted(s machinecred.Validity) bool {
+	return s == machinecred.Current || s == machinecred.Next
+}
 
-// emptyClaim answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
+// emptyClaimDelay answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
 // any other claim, it returns 0.
-func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (time.Duration, error) {
+func (s *Core) emptyClaimDelay(t Reader, req store.MachineRequest, c order.Claim) (time.Duration, error) {
 	b := s.newBatchCache(t)
 	queue, err := b.pacedQueue(req.Machine, req.At)
 	if err != nil {
@@ -59,21 +61,21 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 	if work || err != nil {
 		return 0, err
 	}
-	return s.nextClaim(t, queue, req, c)
+	return s.nextClaimDelay(t, queue, req, c)
 }
 
 // claimHasWork reports whether a claim would get or change something.
-func (b *batchCache) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
-	asked, err := recalled(b, machine)
-	isCleanupDue := len(asked) > 0 || len(b.stale()) > 0
-	work := isCleanupDue || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
-		slices.ContainsFunc(queue, func(e order.Entry) bool { return needsCleanup(&e, c, now) || e.Extra.Stop == wire.StopSent })
+func (b *batchCache) claimHasWork(machine string, queue []order.QueueEntry, c order.Claim, now time.Time) (bool, error) {
+	asked, err := pendingRecalls(b, machine)
+	isCleanupDue := len(asked) > 0 || len(b.staleBatches()) > 0
+	work := isCleanupDue || order.NextToDeliver(queue, c, now) >= 0 || len(order.RecordClaim(queue, c, now)) > 0 ||
+		slices.ContainsFunc(queue, func(e order.QueueEntry) bool { return needsCleanup(&e, c, now) || e.Extra.Stop == wire.StopSent })
 	return work, err
 }
 
 // ShouldClaim implements store.Orders.
-func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error) {
-	return Result(ctx, s.backend.ViewMachine, func(t Reader) (bool, error) {
+func (s *Core) ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error) {
+	return RunWithResult(ctx, s.backend.ViewMachine, func(t Reader) (bool, error) {
 		b := s.newBatchCache(t)
 		queue, err := b.pacedQueue(machine, now)
 		if err != nil {
@@ -90,7 +92,7 @@ func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time)
 
 // pollsForSlot reports whether the machine should ask for a batch slot between its check-ins. A machine with an interval of its
 // own never does, because a person has chosen to spare its link.
-func pollsForSlot(t Reader, machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
+func pollsForSlot(t Reader, machine string, queue []order.QueueEntry, c order.Claim, now time.Time) (bool, error) {
 	if !order.AwaitsSlot(queue, c, now) {
 		return false, nil
 	}
@@ -98,8 +100,8 @@ func pollsForSlot(t Reader, machine string, queue []order.Entry, c order.Claim, 
 	return rows[machine] != nil && rows[machine].Reported.Interval == 0, err
 }
 
-// nextClaim returns how long the machine should wait before it asks again.
-func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
+// nextClaimDelay returns how long the machine should wait before it asks again.
+func (s *Core) nextClaimDelay(t Reader, queue []order.QueueEntry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
 	polls, err := pollsForSlot(t, req.Machine, queue, c, req.At)
 	if err != nil || (polls && order.ShouldFastPoll(queue, c, req.At)) {
 		return order.FastPollInterval, err
@@ -112,42 +114,42 @@ func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineReque
 }
 
 // needsCleanup reports whether a claim may have to change the order before it chooses one.
-func needsCleanup(e *order.Entry, c order.Claim, now time.Time) bool {
-	mustEnd := e.Expired(now) || e.Replaced || (e.Closed && !e.Claimed)
-	lostGuard := e.Extra.NeedsBatches && !e.Hidden
-	return mustEnd || c.Lacks(e) || lostGuard
+func needsCleanup(e *order.QueueEntry, c order.Claim, now time.Time) bool {
+	mustEnd := e.Expired(now) || e.Replaced || (e.BatchClosed && !e.Claimed)
+	lostGuard := e.Extra.NeedsBatches && !e.HiddenFromOldPlane
+	return mustEnd || c.OmitsDelivered(e) || lostGuard
 }
 
 // cleanUp ends or takes back an order for which needsCleanup is true, if that is due.
-func (s *Ledger) cleanUp(t *tx, e *order.Entry, c order.Claim, now time.Time) (changed bool, err error) {
+func (s *Core) cleanUp(t *tx, e *order.QueueEntry, c order.Claim, now time.Time) (changed bool, err error) {
 	o, err := orderAt(t, SeqKey(e.Number))
 	if err != nil {
 		return false, err
 	}
 
-	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
+	b, err := s.batchCacheOf(t).byNumber(o.Extra.BatchNumber)
 	if err != nil {
 		return false, err
 	}
 
-	lost := o.State == wire.OrderClaimed && c.Lacks(e)
+	lost := o.State == wire.OrderClaimed && c.OmitsDelivered(e)
 	var events []audit.Event
 	switch {
 	case e.Expired(now):
 		events = o.Expire(now)
-	case o.State == wire.OrderRunning && c.Lacks(e) && c.Recalls:
+	case o.State == wire.OrderRunning && c.OmitsDelivered(e) && c.SupportsRecall:
 		return false, nil // see recallRunning
-	case o.State == wire.OrderRunning && c.Lacks(e):
-		events = o.End(wire.OrderForgotten, "plane", now)
-	case e.Closed && (lost || !e.Claimed):
-		events = b.Withdraw(o, now)
+	case o.State == wire.OrderRunning && c.OmitsDelivered(e):
+		events = o.EndWithoutReport(wire.OrderForgotten, "plane", now)
+	case e.BatchClosed && (lost || !e.Claimed):
+		events = b.WithdrawOrder(o, now)
 	case e.Replaced:
 		events = o.Withdraw(wire.OrderReplaced, "plane", now)
 	case lost && o.Extra.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
-	case lost && (c.Refuses(e) || (b != nil && b.Silent(o.Number))):
-		o.TakeBack() // the order has lost its slot, or must not keep it while the machine cannot start it
-	case e.Hidden || !e.Extra.NeedsBatches:
+	case lost && (c.Refuses(e) || (b != nil && b.IsOrderSilent(o.Number))):
+		o.Requeue() // the order has lost its slot, or must not keep it while the machine cannot start it
+	case e.HiddenFromOldPlane || !e.Extra.NeedsBatches:
 		return false, nil
 	}
 
@@ -155,7 +157,7 @@ func (s *Ledger) cleanUp(t *tx, e *order.Entry, c order.Claim, now time.Time) (c
 }
 
 // cleanUpQueue returns the machine's queue after cleanUp has run for its orders.
-func (s *Ledger) cleanUpQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.Entry, changed bool, err error) {
+func (s *Core) cleanUpQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.QueueEntry, changed bool, err error) {
 	if queue, err = s.batchCacheOf(t).pacedQueue(req.Machine, req.At); err != nil {
 		return nil, false, err
 	}
@@ -178,8 +180,8 @@ func (s *Ledger) cleanUpQueue(t *tx, req store.MachineRequest, c order.Claim) (q
 	return queue, changed, err
 }
 
-func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
-	acknowledged, err := t.takeReceipts(req, c.Stopped)
+func (s *Core) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
+	acknowledged, err := t.applyStopReceipts(req, c.StopReceipts)
 	if err != nil {
 		return err
 	}
@@ -193,10 +195,10 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		return err
 	}
 	for _, asked := range out.Recalls { // an order that has started is never handed out again
-		c.Have = append(slices.Clip(c.Have), asked.ID)
+		c.OrderIDs = append(slices.Clip(c.OrderIDs), asked.ID)
 	}
 
-	for _, e := range order.Remember(queue, c, req.At) {
+	for _, e := range order.RecordClaim(queue, c, req.At) {
 		t.putExtra(e.Number, e.Extra)
 	}
 
@@ -205,13 +207,13 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	}
 
 	for len(out.Stops) == 0 && out.Order == nil {
-		i := order.Next(queue, c, req.At)
+		i := order.NextToDeliver(queue, c, req.At)
 		if i < 0 {
 			break
 		}
 
 		changed = true
-		if err := s.handOut(t, r, queue[i].Number, req.At, out); err != nil {
+		if err := s.offerOrder(t, r, queue[i].Number, req.At, out); err != nil {
 			return err
 		}
 
@@ -222,15 +224,15 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 
 		t.refund = !queue[i].Claimed
 		queue[i].Claimed = true
-		c.Have = append(slices.Clone(c.Have), out.Order.ID)
+		c.OrderIDs = append(slices.Clone(c.OrderIDs), out.Order.ID)
 	}
 
-	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
-	if out.Next, err = s.nextClaim(t, queue, req, c); err != nil {
+	out.HasMore = len(out.Stops) > 0 || order.NextToDeliver(queue, c, req.At) >= 0
+	if out.NextPollIn, err = s.nextClaimDelay(t, queue, req, c); err != nil {
 		return err
 	}
 
-	voided, dropped, err := t.recalls(r.ID, c)
+	voided, dropped, err := t.collectRecalls(r.ID, c)
 	if err != nil {
 		return err
 	}
@@ -242,17 +244,17 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		return nil
 	}
 
-	return s.requeue(t, r.ID)
+	return s.refreshQueueSummary(t, r.ID)
 }
 
-// handOut puts an order into the offer, or cancels it if the machine must not get it.
-func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, out *store.OrderOffer) error {
+// offerOrder puts an order into the offer, or cancels it if the machine must not get it.
+func (s *Core) offerOrder(t *tx, r *machine.Row, number uint64, now time.Time, out *store.OrderOffer) error {
 	o, err := orderAt(t.Tx, SeqKey(number))
 	if err != nil {
 		return err
 	}
 
-	code, err := t.barred(o, r)
+	code, err := t.withholdReason(o, r)
 	if err != nil {
 		return err
 	}
@@ -270,20 +272,20 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 
 	out.Order, out.Sealed = o, bytes.Clone(sealed)
 	events := o.Claim(now)
-	t.Renew(number, now)
+	t.SetRenewedAt(number, now)
 	s.waitLists.Leave(o)
 	return errors.Join(s.putOrder(t, o, events...), s.startFastPoll(t, o, now))
 }
 
-// barred returns a code that says why the order must be withheld from the machine, or "" if it can be delivered.
+// withholdReason returns a code that says why the order must be withheld from the machine, or "" if it can be delivered.
 // This check is needed because orders are cancelled only after the change that bars them, and because older planed
 // versions leave them queued.
-func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
-	p, ok, err := get[personRecord](t.Tx, Persons, o.Extra.Person(o.Submitter))
+func (t *tx) withholdReason(o *order.Order, r *machine.Row) (string, error) {
+	p, ok, err := get[personRecord](t.Tx, Persons, o.Extra.EffectivePerson(o.Submitter))
 	switch {
 	case err != nil:
 		return "", err
-	case !ok || p.locked():
+	case !ok || p.isLocked():
 		return wire.OrderPersonLocked, nil
 	case !o.Extra.NamedAt.IsZero() && o.Extra.NamedAt.Before(p.CreatedAt): // a removed person with this name submitted it
 		return wire.OrderPersonLocked, nil
@@ -293,13 +295,13 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 		return wire.OrderStopped, nil
 	}
 
-	return revoked(t, o.Submitter, o.Extra)
+	return revocationCode(t, o.Submitter, o.Extra)
 }
 
 // transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
 // refund requests that change an order's state: each order changes state only a few times, and quotas limit the
 // number of orders.
-func transactWithRefund[T any](ctx context.Context, s *Ledger, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
+func transactWithRefund[T any](ctx context.Context, s *Core, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
 	run func(*tx) (T, error)) (T, error) {
 	var refund bool
 	out, err := transact(ctx, s, in, func(t *tx) (T, error) {
@@ -314,7 +316,7 @@ func transactWithRefund[T any](ctx context.Context, s *Ledger, req store.Machine
 }
 
 // refund returns what a read costs a machine at this minimum interval. It ignores errors: a lost refund only delays the machine.
-func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, minInterval time.Duration) {
+func (s *Core) refund(ctx context.Context, req store.MachineRequest, minInterval time.Duration) {
 	if minInterval <= 0 {
 		return
 	}
@@ -325,20 +327,20 @@ func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, minInterv
 }
 
 // ReportOrder implements store.Orders.
-func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReported, error) {
+func (s *Core) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReportResult, error) {
 	validity, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
-	if err != nil || !accepted(validity) {
-		return store.OrderReported{Validity: validity}, err
+	if err != nil || !isAccepted(validity) {
+		return store.OrderReportResult{Validity: validity}, err
 	}
 
-	return transactWithRefund(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
+	return transactWithRefund(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReportResult, err error) {
 		var r *machine.Row
-		r, out.Validity, err = s.use(t, req.Machine, req.Presented, req.At)
-		if err != nil || !accepted(out.Validity) {
+		r, out.Validity, err = s.useCredential(t, req.Machine, req.Presented, req.At)
+		if err != nil || !isAccepted(out.Validity) {
 			return out, err
 		}
 
-		o, err := orderOf(t.Tx, req.Machine, id)
+		o, err := orderByID(t.Tx, req.Machine, id)
 		if errors.Is(err, store.ErrNotFound) {
 			return out, nil
 		}
@@ -365,8 +367,8 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
-		if out.Changed || answered || (o.WithMachine() && o.Extra.Stop == wire.StopSent) {
-			if err := s.requeue(t, req.Machine); err != nil {
+		if out.Changed || answered || (o.IsHeldByMachine() && o.Extra.Stop == wire.StopSent) {
+			if err := s.refreshQueueSummary(t, req.Machine); err != nil {
 				return out, err
 			}
 		}
@@ -380,19 +382,19 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 
 		if !o.Ended() {
 			out.Interval = max(req.Interval, r.Reported.Interval.Duration())
-			t.renew(o, req.At, out.Interval)
+			t.renewLease(o, req.At, out.Interval)
 		}
 
 		return out, nil
 	})
 }
 
-// renew records that a machine with this time between its check-ins still has the order.
-func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
-	at := now.Add(o.Grace(interval))
-	t.Renew(o.Number, at)
+// renewLease records that a machine with this time between its check-ins still has the order.
+func (t *tx) renewLease(o *order.Order, now time.Time, interval time.Duration) {
+	at := now.Add(o.SilenceGrace(interval))
+	t.SetRenewedAt(o.Number, at)
 	var storedRenewal time.Time
-	if renewal := o.Renewal(interval); renewal > 0 && renewal+interval > order.Lease {
+	if renewal := o.RenewalInterval(interval); renewal > 0 && renewal+interval > order.Lease {
 		storedRenewal = at.UTC()
 	}
 	if !storedRenewal.Equal(o.Extra.RenewedAt) {
@@ -422,9 +424,9 @@ func (t *tx) recordResult(machine string, report *wire.OrderReport, now time.Tim
 
 // applyReport writes what a report changes. An order that the machine gives back is cancelled if its batch is closed or
 // a person has asked to stop it.
-func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r *machine.Row, req store.MachineRequest) (changed bool, err error) {
+func (s *Core) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r *machine.Row, req store.MachineRequest) (changed bool, err error) {
 	now := req.At
-	changed, events := o.Report(report, now)
+	changed, events := o.ApplyReport(report, now)
 	if o.RecordDownload(report) && !changed {
 		return false, s.putOrder(t, o)
 	}
@@ -432,32 +434,32 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 		return false, nil
 	}
 
-	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
+	b, err := s.batchCacheOf(t).byNumber(o.Extra.BatchNumber)
 	if err != nil {
 		return false, err
 	}
 
 	switch {
 	case o.Ended():
-		o.Expect(report, r, b, req.MinInterval)
+		o.SetReturnCondition(report, r, b, req.MinInterval)
 		if !o.Succeeded() {
-			t.changeHistory(o.Machine, func(log *history.Log) { log.RecordOrder(o) })
+			t.changeHistory(o.Machine, func(log *history.Log) { log.RecordFailedInstall(o) })
 		}
 		err = s.startFastPoll(t, o, now)
-	case o.WithMachine():
+	case o.IsHeldByMachine():
 	case b != nil && b.Closed != "":
-		events = b.Withdraw(o, now)
+		events = b.WithdrawOrder(o, now)
 	case o.Extra.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	}
 
 	err = errors.Join(err, s.putOrder(t, o, events...))
 	if err == nil && o.Extra.Release != nil && o.Succeeded() {
-		err = s.installed(t, o, report.Releases, now)
+		err = s.dropOutdatedOrders(t, o, report.Releases, now)
 	}
 
 	_, correction := wire.SplitCorrectionID(o.Extra.Batch)
-	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
+	if err == nil && (o.UpdatesAgentOrMembers() || correction > 0) && o.Succeeded() {
 		err = t.resolveFailuresBefore(o, now)
 	}
 	if err == nil && o.Replaces != "" && o.Succeeded() && !o.LacksFiles {

@@ -76,8 +76,8 @@ func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
 	return f(group)
 }
 
-// DecodeOpen decodes a record from the OpenOrders table.
-func DecodeOpen(key, value []byte) (machine string, e order.Entry, err error) {
+// DecodeOpenOrder decodes a record from the OpenOrders table.
+func DecodeOpenOrder(key, value []byte) (machine string, e order.QueueEntry, err error) {
 	n := len(key) - 8
 	if n < 0 {
 		return "", e, errors.New("a key in the order queue is damaged")

@@ -37,7 +37,7 @@ func EncodeRequest(r enroll.Request) []byte {
 }
 
 // DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
-func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
+func DecodeRequest(key, value []byte) (*enroll.PendingRequest, error) {
 	var r enrollmentRecord
 	code, err := secret.ParseDigest(string(key))
 	if err == nil {
@@ -46,7 +46,7 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
-	return &enroll.Waiting{Code: code, LastPollAt: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
+	return &enroll.PendingRequest{Code: code, LastPollAt: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
 		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
 		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }
@@ -61,13 +61,13 @@ type enrolledRecord struct {
 }
 
 type guessRecord struct {
-	At enroll.Guesses `json:"at"`
+	At enroll.WrongGuesses `json:"at"`
 }
 
-// find looks up a code that a person entered. If the code is wrong, find records the failed attempt and returns
+// findByCode looks up a code that a person entered. If the code is wrong, find records the failed attempt and returns
 // ErrNoCode as "refusal". Returning it as err would roll back the transaction and lose that record.
-func (s *Ledger) find(t *tx, code secret.Digest, by machine.By, now time.Time) (r *enroll.Waiting, refusal, err error) {
-	if err := t.live(by.Session); err != nil {
+func (s *Core) findByCode(t *tx, code secret.Digest, by machine.Requester, now time.Time) (r *enroll.PendingRequest, refusal, err error) {
+	if err := t.checkSessionValid(by.Session); err != nil {
 		return nil, nil, err
 	}
 
@@ -76,28 +76,28 @@ func (s *Ledger) find(t *tx, code secret.Digest, by machine.By, now time.Time) (
 		return nil, nil, err
 	}
 
-	if wait := g.At.Blocked(now); wait > 0 {
-		return nil, &store.BlockedError{Wait: wait}, nil
+	if wait := g.At.BlockedFor(now); wait > 0 {
+		return nil, &store.TooManyGuessesError{Wait: wait}, nil
 	}
-	if r := t.Waiting(code, now); r != nil {
+	if r := t.PinEnrollment(code, now); r != nil {
 		return r, nil, nil
 	}
 
-	g.At = g.At.Wrong(now.UTC())
+	g.At = g.At.Add(now.UTC())
 	t.Put(Guesses, []byte(by.Person), mustJSON(g))
 	return nil, store.ErrNoCode, t.Append(audit.Event{At: now, Actor: by.Actor, Action: "person.wrong_code", Subject: "person:" + by.Person,
 		Detail: map[string]string{"within_an_hour": strconv.Itoa(len(g.At))}})
 }
 
-// Look finds a waiting machine.
-func (s *Ledger) Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error) {
+// LookUpCode finds a waiting machine.
+func (s *Core) LookUpCode(ctx context.Context, code secret.Digest, by machine.Requester, now time.Time) (enroll.Request, error) {
 	type outcome struct {
 		enroll.Request
 		refusal error
 	}
 
-	out, err := doFor(ctx, s, func(t *tx) (outcome, error) {
-		r, refusal, err := s.find(t, code, by, now)
+	out, err := updateWithResult(ctx, s, func(t *tx) (outcome, error) {
+		r, refusal, err := s.findByCode(t, code, by, now)
 		if r == nil {
 			return outcome{refusal: refusal}, err
 		}
@@ -111,14 +111,14 @@ func (s *Ledger) Look(ctx context.Context, code secret.Digest, by machine.By, no
 }
 
 // Decide approves or denies a waiting machine.
-func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, error) {
+func (s *Core) Decide(ctx context.Context, d store.Decision) (store.DecisionResult, error) {
 	type outcome struct {
-		store.Decided
+		store.DecisionResult
 		refusal error
 	}
 
-	out, err := doFor(ctx, s, func(t *tx) (o outcome, err error) {
-		r, refusal, err := s.find(t, d.Code, d.By, d.At)
+	out, err := updateWithResult(ctx, s, func(t *tx) (o outcome, err error) {
+		r, refusal, err := s.findByCode(t, d.Code, d.By, d.At)
 		if r == nil {
 			return outcome{refusal: refusal}, err
 		}
@@ -132,7 +132,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 		}
 
 		if !d.Approve {
-			t.Decided(r)
+			t.RemoveEnrollment(r)
 			return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
 		}
 
@@ -142,12 +142,12 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 			return o, err
 		}
 
-		if did.Outcome == machinecred.Living {
-			o.refusal = &store.LivingError{Machine: did.Row.ID}
+		if did.Outcome == machinecred.AdmitInUse {
+			o.refusal = &store.AlreadyAdmittedError{Machine: did.Row.ID}
 			return o, nil // nothing was written, so there is nothing to roll back
 		}
 
-		o.Admitted = did
+		o.AdmitResult = did
 		rec := enrolledRecord{
 			Machine:    did.Row.ID,
 			Generation: did.Row.Credential.Generation,
@@ -158,25 +158,25 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 
 		rec.SealedSigner = d.SealedSigner
 		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
-		t.Decided(r)
+		t.RemoveEnrollment(r)
 		return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.approve", Subject: "machine:" + did.Row.ID, Detail: detail})
 	})
 	if err == nil {
 		err = out.refusal
 	}
 
-	return out.Decided, err
+	return out.DecisionResult, err
 }
 
-// Collect returns an approval and deletes it. If there is none, it returns ErrNotFound. A store calls Collect
+// TakeApproval returns an approval and deletes it. If there is none, it returns ErrNotFound. A store calls TakeApproval
 // when a machine polls for a request that is no longer pending.
-func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
-	approval := func(t Reader) (store.Polled, error) {
+func (s *Core) TakeApproval(ctx context.Context, poll secret.Digest, now time.Time) (store.PollResult, error) {
+	approval := func(t Reader) (store.PollResult, error) {
 		r, ok, err := get[enrolledRecord](t, Approvals, poll.Hex())
 		if !ok || !now.Before(r.ExpiresAt) {
-			return store.Polled{}, cmp.Or(err, store.ErrNotFound)
+			return store.PollResult{}, cmp.Or(err, store.ErrNotFound)
 		}
-		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
+		return store.PollResult{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
 	}
 
 	// Read first, so that unauthenticated callers cannot keep the writer busy.
@@ -184,7 +184,7 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 		return out, err
 	}
 
-	return doFor(ctx, s, func(t *tx) (store.Polled, error) {
+	return updateWithResult(ctx, s, func(t *tx) (store.PollResult, error) {
 		out, err := approval(t)
 		if err != nil {
 			return out, err
@@ -194,29 +194,29 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 }
 
 // AdmittedAs implements store.Enrollments.
-func (s *Ledger) AdmittedAs(ctx context.Context, installation, credential secret.Digest) (store.Polled, error) {
-	return view(ctx, s, func(t Reader) (store.Polled, error) { return admittedAs(t, installation, credential) })
+func (s *Core) AdmittedAs(ctx context.Context, installation, credential secret.Digest) (store.PollResult, error) {
+	return view(ctx, s, func(t Reader) (store.PollResult, error) { return admittedAs(t, installation, credential) })
 }
 
-func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled, error) {
+func admittedAs(t Reader, installation, credential secret.Digest) (store.PollResult, error) {
 	id := t.Get(Installations, []byte(installation.Hex()))
 	if id == nil {
-		return store.Polled{}, nil
+		return store.PollResult{}, nil
 	}
 
 	r, err := t.Machine(string(id))
 	if err != nil {
-		return store.Polled{}, err
+		return store.PollResult{}, err
 	}
-	if r.Credential.Judge(credential) != machinecred.Current {
-		return store.Polled{Taken: true}, nil
+	if r.Credential.Classify(credential) != machinecred.Current {
+		return store.PollResult{HasOtherCredential: true}, nil
 	}
 
-	return store.Polled{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
+	return store.PollResult{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
 }
 
 // WithoutAdmitted returns the requests that no person has admitted yet.
-func (s *Ledger) WithoutAdmitted(ctx context.Context, requests []enroll.Request) ([]enroll.Request, error) {
+func (s *Core) WithoutAdmitted(ctx context.Context, requests []enroll.Request) ([]enroll.Request, error) {
 	return view(ctx, s, func(t Reader) (waiting []enroll.Request, err error) {
 		keys := make([][]byte, len(requests))
 		for i, r := range requests {

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// planeHistory is the key of the plane's own record in Histories.
-	planeHistory = "plane"
-	// enoughEvents is the size from which an answer takes no further machine.
-	enoughEvents = 2000
+	// planeHistoryKey is the key of the plane's own record in Histories.
+	planeHistoryKey = "plane"
+	// eventsSoftLimit is the size from which an answer takes no further machine.
+	eventsSoftLimit = 2000
 )
 
 // historyOf treats a damaged record as empty, because the history must never make a check-in fail.
@@ -53,13 +53,13 @@ func rowsWithHistories(t Reader, ids []string) (map[string]*machine.Row, error) 
 }
 
 // RecordPresence implements store.Events.
-func (s *Ledger) RecordPresence(ctx context.Context, seen []history.Presence) error {
+func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObservation) error {
 	var ids []string
 	for _, p := range seen {
 		ids = append(ids, p.Machine)
 	}
 
-	return s.do(ctx, func(t *tx) error {
+	return s.update(ctx, func(t *tx) error {
 		rows, err := rowsWithHistories(t, ids)
 		if err != nil {
 			return err
@@ -74,18 +74,18 @@ func (s *Ledger) RecordPresence(ctx context.Context, seen []history.Presence) er
 }
 
 // RecordStart implements store.Events.
-func (s *Ledger) RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
-	return s.do(ctx, func(t *tx) error {
-		t.changeHistory(planeHistory, func(log *history.Log) { log.RecordStart(outage, now) })
+func (s *Core) RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
+	return s.update(ctx, func(t *tx) error {
+		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordPlaneStart(outage, now) })
 		return nil
 	})
 }
 
 // OpenAbsences implements store.Events.
-func (s *Ledger) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
+func (s *Core) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
 	return view(ctx, s, func(t Reader) (map[string]time.Time, error) {
 		open := map[string]time.Time{}
-		err := eachWith(t, Histories, []byte(`"open":true`), func(id string, log history.Log) error {
+		err := eachContaining(t, Histories, []byte(`"open":true`), func(id string, log history.Log) error {
 			if since := log.AbsentSince(); !since.IsZero() {
 				open[id] = since
 			}
@@ -96,10 +96,10 @@ func (s *Ledger) OpenAbsences(ctx context.Context) (map[string]time.Time, error)
 }
 
 // Events implements store.Events.
-func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
+func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
 	return view(ctx, s, func(t Reader) (wire.Events, error) {
 		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
-		plane := historyOf(t, planeHistory)
+		plane := historyOf(t, planeHistoryKey)
 		if plane.Began != 0 {
 			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
 		}
@@ -116,7 +116,7 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 					addHistory(&doc, r, historyOf(t, id), since, now)
 				}
 				doc.MachinesCovered++
-				if len(doc.Events) >= enoughEvents {
+				if len(doc.Events) >= eventsSoftLimit {
 					doc.Sort()
 					return doc, nil
 				}
@@ -130,8 +130,8 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 
 func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
 	present := history.ReportOf(r)
-	log.DropStale(present)
-	log.OpenMissing(present, r.LastCheckIn)
+	log.DropStalePeriods(present)
+	log.OpenMissingPeriods(present, r.LastCheckIn)
 	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.Dropped > max(0, since.Unix()) {
 		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}

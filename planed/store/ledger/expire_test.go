@@ -6,7 +6,7 @@ import (
 
 // The stores test the expiry itself with a shorter period.
 func TestTombstonesLastAsDocumented(t *testing.T) { // R23
-	if days := TombstonesFor.Hours() / 24; days != 400 {
+	if days := TombstoneTTL.Hours() / 24; days != 400 {
 		t.Errorf("tombstones last %v days, want 400", days)
 	}
 }

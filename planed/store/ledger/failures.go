@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// unresolved applies store.OrderFilter.Unresolved to failed orders.
-func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
-	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.Resolved || !o.WentWrong(now) })
+// filterUnresolved applies store.OrderFilter.Unresolved to failed orders.
+func filterUnresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.Resolved || !o.NeedsAttention(now) })
 	if len(failed) == 0 {
 		return nil, nil
 	}
@@ -39,7 +39,7 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 		if err != nil {
 			return nil, err
 		}
-		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.WentWrong(now))) {
+		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.NeedsAttention(now))) {
 			continue
 		}
 		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
@@ -75,7 +75,7 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 // resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
 // that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves nothing of others.
 func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
-	person, _, err := get[personRecord](t, Persons, success.Extra.Person(success.Submitter))
+	person, _, err := get[personRecord](t, Persons, success.Extra.EffectivePerson(success.Submitter))
 	if err != nil {
 		return err
 	}
@@ -88,8 +88,8 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
 	for _, o := range earlier {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
-		updates := o.BringsUpToDate() && o.Extra.Kind == success.Extra.Kind
-		unresolved := (o.Failed(now) || o.Voided()) && !o.Extra.Resolved
+		updates := o.UpdatesAgentOrMembers() && o.Extra.Kind == success.Extra.Kind
+		unresolved := (o.Failed(now) || o.IsVoided()) && !o.Extra.Resolved
 		if counts && (updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)) && unresolved {
 			o.Extra.Resolved = true
 			t.putRecords(o)
@@ -123,7 +123,7 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 				continue
 			}
 			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFiles)
-			if o.WentWrong(now) && !o.Extra.Resolved {
+			if o.NeedsAttention(now) && !o.Extra.Resolved {
 				o.Extra.Resolved = true
 				t.putRecords(o)
 			}
@@ -138,8 +138,8 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 }
 
 // DismissOrders implements store.Orders.
-func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.By, now time.Time) (count int, _ error) {
-	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: perGroup, Now: now}
+func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (count int, _ error) {
+	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: cleanupGroupSize, Now: now}
 	for {
 		page, next, err := s.Orders(ctx, filter, by)
 		if err != nil {
@@ -154,7 +154,7 @@ func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine
 		}
 
 		if len(numbers) > 0 {
-			n, err := doFor(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
+			n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
 			if err != nil {
 				return count, err
 			}
@@ -169,8 +169,8 @@ func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine
 }
 
 // dismiss reads the orders again, because they can have changed since the search.
-func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error) {
-	by, err := t.caller(by)
+func (t *tx) dismiss(numbers []uint64, by machine.Requester, now time.Time) (int, error) {
+	by, err := t.verifyCaller(by)
 	if err != nil {
 		return 0, err
 	}
@@ -182,7 +182,7 @@ func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error
 
 	var events []audit.Event
 	for _, o := range orders {
-		if o.Sees(by) && o.WentWrong(now) && !o.Extra.Resolved {
+		if o.VisibleTo(by) && o.NeedsAttention(now) && !o.Extra.Resolved {
 			events = append(events, o.Dismiss(by, now))
 			t.putRecords(o)
 		}

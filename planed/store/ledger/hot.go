@@ -12,105 +12,105 @@ import (
 // Hot holds the parts of a row that a plain check-in needs. It takes about 300 bytes and contains no pointers, so
 // that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
 type Hot struct {
-	Credential    machinecred.Row
-	body          [16]byte
-	instance      [32]byte // instance ID of the agentd run, padded with zeros
-	logs          int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
-	Rotate        int64
-	probe         int64
-	Staged        int64 // when the next generation was staged, or 0
-	behind        int64 // when a superseded secret was last presented
-	barred        int64 // when a secret was last presented in place of a required certificate
-	Until         int64 // when the latest certificate expires; 0 without mutual TLS
-	Sequence      machine.Sequence
-	clones        machine.CloneDetector
-	rateLimiter   machine.RateLimiter
-	uploadLimiter machine.RateLimiter
-	gate          int64 // version of the gate token that was last presented
-	url           int32 // versions of the URL and the trust roots that the machine reported
-	trust         int32
-	logLines      int32
-	said          bool
-	two           bool // copy of Row.CloneSuspected
-	interval      machine.OwnInterval
-	Orders        Queued
+	Credential         machinecred.Row
+	bodyDigest         [16]byte
+	instance           [32]byte // instance ID of the agentd run, padded with zeros
+	logsRequestedAt    int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
+	RotateRequestedAt  int64
+	probeRequestedAt   int64
+	StagedAt           int64 // when the next generation was staged, or 0
+	oldSecretSeenAt    int64 // when a superseded secret was last presented
+	barredSecretSeenAt int64 // when a secret was last presented in place of a required certificate
+	CertExpiresAt      int64 // when the latest certificate expires; 0 without mutual TLS
+	Sequence           machine.Sequence
+	clones             machine.CloneDetector
+	rateLimiter        machine.RateLimiter
+	uploadLimiter      machine.RateLimiter
+	gateVersion        int64 // version of the gate token that was last presented
+	urlVersion         int32 // versions of the URL and the trust roots that the machine reported
+	trustVersion       int32
+	logLines           int32
+	hasReportedState   bool
+	cloneSuspected     bool // copy of Row.CloneSuspected
+	interval           machine.OwnInterval
+	Orders             QueueSummary
 }
 
-// Warm updates h from a committed row.
-func (h *Hot) Warm(r *machine.Row) {
+// UpdateFromRow updates h from a committed row.
+func (h *Hot) UpdateFromRow(r *machine.Row) {
 	h.Credential = r.Credential
-	h.body = r.Reported.Digest
+	h.bodyDigest = r.Reported.Digest
 	h.interval = r.Reported.Interval
-	h.instance = padded(r.Reported.Instance)
-	h.said = r.Reported.Said != ""
-	if h.two && !r.CloneSuspected {
+	h.instance = padInstanceID(r.Reported.Instance)
+	h.hasReportedState = r.Reported.Said != ""
+	if h.cloneSuspected && !r.CloneSuspected {
 		h.clones = machine.CloneDetector{}
 	}
 
-	h.two = r.CloneSuspected
-	h.logs, h.Rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
-	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
-	h.Staged = milli(r.StagedAt)
-	h.gate = r.Gate
-	h.url = int32(r.Versions.URL)
-	h.trust = int32(r.Versions.Trust)
+	h.cloneSuspected = r.CloneSuspected
+	h.logsRequestedAt, h.RotateRequestedAt = unixMilli(r.Pending.Logs), unixMilli(r.Pending.Rotate)
+	h.probeRequestedAt, h.logLines = unixMilli(r.Pending.Probe), int32(r.Pending.LogLines)
+	h.StagedAt = unixMilli(r.StagedAt)
+	h.gateVersion = r.GateVersion
+	h.urlVersion = int32(r.Versions.URL)
+	h.trustVersion = int32(r.Versions.Trust)
 
-	h.Until = 0
-	if r.Credential.Keys.Mtls && r.Deleted == nil {
-		h.Until = milli(r.CertifiedTo)
+	h.CertExpiresAt = 0
+	if r.Credential.Keys.Enabled && r.Deleted == nil {
+		h.CertExpiresAt = unixMilli(r.CertifiedTo)
 	}
 }
 
-// Recall fills in the fields of r that are kept in h rather than in the stored record.
-func (h *Hot) Recall(r *machine.Row) {
-	r.Waiting, r.Claimed = int(h.Orders.Waiting), int(h.Orders.Claimed)
-	if h.behind != 0 {
-		r.BehindAt = time.UnixMilli(h.behind).UTC()
+// FillRow fills in the fields of r that are kept in h rather than in the stored record.
+func (h *Hot) FillRow(r *machine.Row) {
+	r.WaitingOrders, r.ClaimedOrders = int(h.Orders.Waiting), int(h.Orders.Claimed)
+	if h.oldSecretSeenAt != 0 {
+		r.BehindAt = time.UnixMilli(h.oldSecretSeenAt).UTC()
 	}
-	if h.barred != 0 {
-		r.BarredAt = time.UnixMilli(h.barred).UTC()
+	if h.barredSecretSeenAt != 0 {
+		r.BarredAt = time.UnixMilli(h.barredSecretSeenAt).UTC()
 	}
 }
 
-// Kinds lists the kinds of material for which the store tracks usage. The order is part of the storage format.
-var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
+// MaterialKinds lists the kinds of material for which the store tracks usage. The order is part of the storage format.
+var MaterialKinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
 // LazyWrite describes what a store must record about a request, besides its time. A crash may lose this data.
 type LazyWrite struct {
 	UpdatesLastCheckIn bool    // the request updates the time of the machine's last check-in
-	Used               [3]bool // the machine used the retiring version of a material; indexed like Kinds
+	UsedRetiring       [3]bool // the machine used the retiring version of a material; indexed like MaterialKinds
 }
 
 // recordCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
-func (t *LazyWrite) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
+func (t *LazyWrite) recordCheckIn(versions machine.MaterialVersions, c *machine.CheckIn) {
 	t.UpdatesLastCheckIn = true
-	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.RollingBack.URL
-	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.RollingBack.Trust
+	t.UsedRetiring[1] = c.TargetVersions.URL != 0 && versions.URL != c.TargetVersions.URL && versions.URL >= c.RollingBack.URL
+	t.UsedRetiring[2] = c.TargetVersions.Trust != 0 && versions.Trust != c.TargetVersions.Trust && versions.Trust >= c.RollingBack.Trust
 }
 
 // CheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
-// false, and the caller must pass c to Ledger.ApplyCheckIn.
+// false, and the caller must pass c to Core.ApplyCheckIn.
 func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite, done bool, err error) {
 	out = store.CheckInResult{
-		Validity:   c.Presented.Judge(&h.Credential),
+		Validity:   c.Presented.Validity(&h.Credential),
 		Generation: h.Credential.Generation,
-		Asked:      h.asked(),
-		Toward:     h.Credential.Keys.Toward,
-		Orders:     h.Orders.Announce && !h.two,
+		Asked:      h.pendingRequests(),
+		TargetKind: h.Credential.Keys.RequestedKind,
+		HasOrders:  h.Orders.Announce && !h.cloneSuspected,
 		Interval:   h.interval,
 	}
 
-	lazy = h.refused(out.Validity, c.At)
-	lazy.Used[0] = c.Retiring && (accepted(out.Validity) || out.Validity == machinecred.Behind)
-	if !accepted(out.Validity) {
+	lazy = h.recordRefusal(out.Validity, c.At)
+	lazy.UsedRetiring[0] = c.GateRetiring && (isAccepted(out.Validity) || out.Validity == machinecred.Behind)
+	if !isAccepted(out.Validity) {
 		return out, lazy, true, nil
 	}
 
 	clones := h.clones
-	c.Two = clones.Observe(c.Mark.Instance, c.Mark.LastMark, c.GivenMark()) && !h.two
-	plain := out.Validity == machinecred.Current && h.Credential.Proven && !c.Two &&
-		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
-	if c.Short && !plain {
+	c.CloneDetected = clones.Observe(c.Header.Instance, c.Header.LastMark, c.NextMarkBytes()) && !h.cloneSuspected
+	plain := out.Validity == machinecred.Current && h.Credential.EverAccepted && !c.CloneDetected &&
+		h.hasReportedState && h.instance == padInstanceID(c.Header.Instance) && c.MatchesBody(h.bodyDigest) && h.gateVersion == c.GateVersion
+	if c.IsShort && !plain {
 		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedFull = true
 		return out, lazy, true, nil
@@ -123,21 +123,21 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 		return out, lazy, err != nil, err
 	}
 
-	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
-	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
+	out.Versions = machine.MaterialVersions{URL: int64(h.urlVersion), Trust: int64(h.trustVersion)}
+	if !h.Sequence.ObserveLate(c.Header.Instance, c.Header.Seq) {
 		lazy.recordCheckIn(out.Versions, &c.CheckIn)
 	}
 
 	return out, lazy, true, nil
 }
 
-// refused records when a machine presented an old secret, or a secret instead of the required certificate.
-func (h *Hot) refused(validity machinecred.Validity, at time.Time) LazyWrite {
+// recordRefusal records when a machine presented an old secret, or a secret instead of the required certificate.
+func (h *Hot) recordRefusal(validity machinecred.Validity, at time.Time) LazyWrite {
 	switch validity {
 	case machinecred.Behind:
-		h.behind = milli(at)
+		h.oldSecretSeenAt = unixMilli(at)
 	case machinecred.Barred:
-		h.barred = milli(at)
+		h.barredSecretSeenAt = unixMilli(at)
 	}
 	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
 	return LazyWrite{UpdatesLastCheckIn: validity == machinecred.Revoked}
@@ -148,47 +148,47 @@ func (h *Hot) charge(p machine.Cost, validity machinecred.Validity, minInterval 
 	if validity == machinecred.Next {
 		p += machine.CostCredential
 	}
-	return limit(h.rateLimiter.Charge(p, minInterval, at))
+	return limitError(h.rateLimiter.Charge(p, minInterval, at))
 }
 
-func limit(wait time.Duration) error {
+func limitError(wait time.Duration) error {
 	if wait > 0 {
 		return &store.LimitError{Wait: wait}
 	}
 	return nil
 }
 
-// Holds returns the version of the given material that the machine last presented.
-func (h *Hot) Holds(kind string) int64 {
+// HeldVersion returns the version of the given material that the machine last presented.
+func (h *Hot) HeldVersion(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
-		return int64(h.url)
+		return int64(h.urlVersion)
 	case wire.MaterialTrust:
-		return int64(h.trust)
+		return int64(h.trustVersion)
 	}
-	return h.gate
+	return h.gateVersion
 }
 
-func (h *Hot) asked() machine.Asked {
-	var a machine.Asked
-	if h.logs != 0 {
-		a.Logs, a.LogLines = time.UnixMilli(h.logs).UTC(), int(h.logLines)
+func (h *Hot) pendingRequests() machine.PendingRequests {
+	var a machine.PendingRequests
+	if h.logsRequestedAt != 0 {
+		a.Logs, a.LogLines = time.UnixMilli(h.logsRequestedAt).UTC(), int(h.logLines)
 	}
-	if h.probe != 0 {
-		a.Probe = time.UnixMilli(h.probe).UTC()
+	if h.probeRequestedAt != 0 {
+		a.Probe = time.UnixMilli(h.probeRequestedAt).UTC()
 	}
-	if h.Rotate != 0 {
-		a.Rotate = time.UnixMilli(h.Rotate).UTC()
+	if h.RotateRequestedAt != 0 {
+		a.Rotate = time.UnixMilli(h.RotateRequestedAt).UTC()
 	}
 	return a
 }
 
-func padded(instance string) (p [32]byte) {
+func padInstanceID(instance string) (p [32]byte) {
 	copy(p[:], instance)
 	return p
 }
 
-func milli(t time.Time) int64 {
+func unixMilli(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}

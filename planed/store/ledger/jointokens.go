@@ -47,8 +47,8 @@ func (t *tx) addAdmissionToken(id string, a machine.Admission) error {
 }
 
 // AddImageToken implements store.JoinTokens.
-func (s *Ledger) AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.By, now time.Time) error {
-	return s.doAs(ctx, by.Session, func(t *tx) error {
+func (s *Core) AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.Requester, now time.Time) error {
+	return s.updateAs(ctx, by.Session, func(t *tx) error {
 		if err := checkUnusedJoinToken(t.Tx, d); err != nil {
 			return err
 		}
@@ -73,27 +73,27 @@ func (s *Ledger) AddImageToken(ctx context.Context, d secret.Digest, name, key s
 	})
 }
 
-// EndImageToken implements store.JoinTokens.
-func (s *Ledger) EndImageToken(ctx context.Context, d secret.Digest, by machine.By, now time.Time) error {
-	return s.doAs(ctx, by.Session, func(t *tx) error {
+// RevokeImageToken implements store.JoinTokens.
+func (s *Core) RevokeImageToken(ctx context.Context, d secret.Digest, by machine.Requester, now time.Time) error {
+	return s.updateAs(ctx, by.Session, func(t *tx) error {
 		r, _, err := get[joinTokenRecord](t.Tx, JoinTokens, d.Hex())
 		if r.Image == "" {
 			return cmp.Or(err, store.ErrNotFound)
 		}
 		if !by.ManagesAll() && by.Person != r.Maker {
-			return notYours("the image was created by another user")
+			return notYoursError("the image was created by another user")
 		}
 		t.Delete(JoinTokens, []byte(d.Hex()))
 		return t.Append(imageEvent("image.retire", r.Image, d, by, now))
 	})
 }
 
-func imageEvent(action, name string, d secret.Digest, by machine.By, now time.Time) audit.Event {
+func imageEvent(action, name string, d secret.Digest, by machine.Requester, now time.Time) audit.Event {
 	return audit.Event{At: now, Actor: by.Actor, Action: action, Subject: "image:" + name, Detail: map[string]string{"digest": d.Hex()}}
 }
 
 // JoinToken implements store.JoinTokens.
-func (s *Ledger) JoinToken(ctx context.Context, d secret.Digest, now time.Time) (string, error) {
+func (s *Core) JoinToken(ctx context.Context, d secret.Digest, now time.Time) (string, error) {
 	return view(ctx, s, func(t Reader) (string, error) {
 		r, found, err := get[joinTokenRecord](t, JoinTokens, d.Hex())
 		if !found || r.expired(now) {
@@ -104,7 +104,7 @@ func (s *Ledger) JoinToken(ctx context.Context, d secret.Digest, now time.Time) 
 }
 
 // JoinTokens implements store.JoinTokens.
-func (s *Ledger) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error) {
+func (s *Core) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error) {
 	return view(ctx, s, func(t Reader) (wire.JoinTokens, error) {
 		all := wire.JoinTokens{Images: []wire.ImageToken{}, Admissions: []string{}}
 		err := each(t, JoinTokens, func(digest string, r joinTokenRecord) error {

@@ -44,14 +44,14 @@ func keysOf(t Reader, person string) ([]store.Key, error) {
 }
 
 // KeyOwner returns the owner of a key, and the key.
-func (s *Ledger) KeyOwner(ctx context.Context, fingerprint string) (person string, key store.Key, err error) {
+func (s *Core) KeyOwner(ctx context.Context, fingerprint string) (person string, key store.Key, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		r, ok, err := get[keyRecord](t, Keys, fingerprint)
 		if err != nil {
 			return err
 		}
 		p, exists, err := get[personRecord](t, Persons, r.Person)
-		if err == nil && (!ok || !exists || p.locked()) {
+		if err == nil && (!ok || !exists || p.isLocked()) {
 			err = store.ErrNotFound
 		}
 		person, key = r.Person, r.key(fingerprint)
@@ -61,7 +61,7 @@ func (s *Ledger) KeyOwner(ctx context.Context, fingerprint string) (person strin
 	return person, key, err
 }
 
-func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
+func (s *Core) addKey(t *tx, c store.PersonChange) error {
 	r, taken, err := get[keyRecord](t.Tx, Keys, c.AddKey.Fingerprint)
 	switch {
 	case err != nil:
@@ -84,14 +84,14 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 		return err
 	}
 
-	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(rightschange.Youth).UTC()}
+	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(rightschange.NewKeyWaitPeriod).UTC()}
 	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
 	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))
 }
 
 // removeKey removes a key and ends the login sessions that were opened with that key.
-func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Core) removeKey(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
 	r, ok, err := get[keyRecord](t.Tx, Keys, c.RemoveKey)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged
 		return store.ErrNotFound
 	}
 
-	if err := t.guarded("", c.RemoveKey); err != nil {
+	if err := t.checkOwnerRemains("", c.RemoveKey); err != nil {
 		return err
 	}
 
@@ -109,13 +109,13 @@ func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged
 }
 
 // dropKey removes c.RemoveKey without further checks.
-func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, error) {
+func (s *Core) dropKey(t *tx, c store.PersonChange) (store.PersonChangeResult, error) {
 	e, err := t.collectRevocations(c.Name, c.RemoveKey, false, time.Time{})
 	if err != nil {
-		return store.PersonChanged{}, err
+		return store.PersonChangeResult{}, err
 	}
-	if err := t.rememberRemoved(c); err != nil {
-		return store.PersonChanged{}, err
+	if err := t.recordRemovedKey(c); err != nil {
+		return store.PersonChangeResult{}, err
 	}
 	t.Delete(Keys, []byte(c.RemoveKey))
 	t.Delete(KeyLimits, []byte(c.RemoveKey))
@@ -123,7 +123,7 @@ func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, erro
 	return e.summary(), s.revoke(t, c, e, "person.key_remove")
 }
 
-func (t *tx) rememberRemoved(c store.PersonChange) error {
+func (t *tx) recordRemovedKey(c store.PersonChange) error {
 	count, oldest, since := 0, "", time.Time{}
 	err := each(t.Tx, RemovedKeys, func(k string, r removedKeyRecord) error {
 		if r.Person != c.Name {
@@ -145,14 +145,14 @@ func (t *tx) rememberRemoved(c store.PersonChange) error {
 	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
 }
 
-// addedSince returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
-func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
+// keysAddedSince returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
+func (t *tx) keysAddedSince(c store.PersonChange) ([]string, error) {
 	ownKeys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, keep := range c.Keep {
+	for _, keep := range c.KeepKeys {
 		if !slices.ContainsFunc(ownKeys, func(k store.Key) bool { return k.Fingerprint == keep }) {
 			return nil, &store.NoKeyError{Key: keep} // otherwise, a typo would remove the key that was meant to stay
 		}
@@ -160,7 +160,7 @@ func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
 
 	var gone []string
 	for _, k := range ownKeys {
-		if !k.AddedAt.Before(c.Since) && !slices.Contains(c.Keep, k.Fingerprint) {
+		if !k.AddedAt.Before(c.RevokeSince) && !slices.Contains(c.KeepKeys, k.Fingerprint) {
 			gone = append(gone, k.Fingerprint)
 		}
 	}

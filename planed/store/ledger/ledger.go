@@ -2,7 +2,7 @@
 // credentials, persons, sessions, approvals, orders and logs is therefore written once, and moving a plane to
 // another store only requires copying records.
 //
-// A store provides a Backend and embeds a Ledger. The rules hold if the backend runs updates as if they were
+// A store provides a Backend and embeds a Core. The rules hold if the backend runs updates as if they were
 // serialized. An operation validates before it writes, so a refused operation changes nothing. An operation has
 // no effect outside its transaction, so a backend can run it again.
 //
@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// Backend is what a Ledger needs from a store. If a read or write fails, the backend returns that failure and
+// Backend is what a Core needs from a store. If a read or write fails, the backend returns that failure and
 // ignores the result of the callback. A record that could not be read is therefore never taken for a missing
 // one.
 type Backend interface {
@@ -57,12 +57,12 @@ type Reader interface {
 	Scan(table Table, r Range, f func(key, value []byte) error) error
 	// Machine returns a row or a tombstone, or else store.ErrNotFound.
 	Machine(id string) (*machine.Row, error)
-	// Renewed returns the time that Tx.Renew recorded.
-	Renewed(number uint64) time.Time
+	// RenewedAt returns the time that Tx.SetRenewedAt recorded.
+	RenewedAt(number uint64) time.Time
 	// Machines returns the rows and tombstones with these IDs. They cannot be passed to Tx.PutMachine.
 	Machines(ids []string) (map[string]*machine.Row, error)
 
-	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of Renewed, so that a store can read
+	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of RenewedAt, so that a store can read
 	// many records in one round trip. They change no result.
 	PrefetchKeys(table Table, keys [][]byte)
 	PrefetchPrefixes(table Table, prefixes [][]byte)
@@ -82,91 +82,91 @@ type Tx interface {
 
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
-	// PutMachine, Late and WriteLazily must be called for the row that Reader.Machine returned most recently. Late
+	// PutMachine, IsOutOfOrder and WriteLazily must be called for the row that Reader.Machine returned most recently. IsOutOfOrder
 	// reports whether a check-in arrived out of order (see machine.Sequence).
 	PutMachine(r *machine.Row)
-	Late(id string, mark wire.CheckHeader) bool
+	IsOutOfOrder(id string, mark wire.CheckHeader) bool
 	WriteLazily(id string, lazy LazyWrite, at time.Time)
 	// CountDeletion records that a row became a tombstone.
 	CountDeletion()
-	// Owns reports whether a person owns a machine that is not deleted.
-	Owns(person string) (bool, error)
+	// OwnsMachines reports whether a person owns a machine that is not deleted.
+	OwnsMachines(person string) (bool, error)
 	// ResetUses resets the use counts for one kind of material.
 	ResetUses(kind string) error
 
-	// Requeue sets Hot.Orders.
-	Requeue(machine string, q Queued)
-	// Hold adjusts the total size of the submitter's unfinished orders by size, which can be negative.
-	Hold(submitter string, size int64)
+	// SetQueueSummary sets Hot.Orders.
+	SetQueueSummary(machine string, q QueueSummary)
+	// AdjustUsage adjusts the total size of the submitter's unfinished orders by size, which can be negative.
+	AdjustUsage(submitter string, size int64)
 	Usage(submitter string) order.Usage
-	// Renew records when the machine last confirmed that it holds an order. The zero time removes the record.
-	Renew(number uint64, at time.Time)
+	// SetRenewedAt records when the machine last confirmed that it holds an order. The zero time removes the record.
+	SetRenewedAt(number uint64, at time.Time)
 
-	// Waiting returns the request for approval with this code, or nil. From then on, the request cannot be
+	// PinEnrollment returns the request for approval with this code, or nil. From then on, the request cannot be
 	// evicted: it stays until it is decided or expires.
-	Waiting(code secret.Digest, now time.Time) *enroll.Waiting
-	// Decided removes a request that a person approved or denied.
-	Decided(r *enroll.Waiting)
+	PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest
+	// RemoveEnrollment removes a request that a person approved or denied.
+	RemoveEnrollment(r *enroll.PendingRequest)
 }
 
-// Ledger implements the methods of store.Store that are the same in all stores. It is safe for concurrent use.
-type Ledger struct {
-	backend Backend
-	mu      sync.Mutex
-	used    map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
+// Core implements the methods of store.Store that are the same in all stores. It is safe for concurrent use.
+type Core struct {
+	backend   Backend
+	mu        sync.Mutex
+	tokenUses map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
 	// waitLists is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
 	waitLists order.WaitList
 
-	suspects suspects
+	suspects failureCandidates
 }
 
-// New returns the ledger of a store.
-func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]tokenUse{}} }
+// New returns the Core of a store.
+func New(b Backend) *Core { return &Core{backend: b, tokenUses: map[string]tokenUse{}} }
 
 // tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
 	refund bool        // see transactWithRefund
-	cache  *batchCache // nil until the operation needs a batch: see Ledger.batchCacheOf
+	cache  *batchCache // nil until the operation needs a batch: see Core.batchCacheOf
 }
 
-// errEnough ends a scan early.
-var errEnough = errors.New("enough")
+// errStopScan ends a scan early.
+var errStopScan = errors.New("enough")
 
-func (s *Ledger) do(ctx context.Context, run func(*tx) error) error {
-	_, err := doFor(ctx, s, func(t *tx) (struct{}, error) { return struct{}{}, run(t) })
+func (s *Core) update(ctx context.Context, run func(*tx) error) error {
+	_, err := updateWithResult(ctx, s, func(t *tx) (struct{}, error) { return struct{}{}, run(t) })
 	return err
 }
 
-// doAs is like do, but first checks that the caller's session or token is still valid.
-func (s *Ledger) doAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
-	return s.do(ctx, func(t *tx) error {
-		if err := t.live(session); err != nil {
+// updateAs is like update, but first checks that the caller's session or token is still valid.
+func (s *Core) updateAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
+	return s.update(ctx, func(t *tx) error {
+		if err := t.checkSessionValid(session); err != nil {
 			return err
 		}
 		return run(t)
 	})
 }
 
-// doFor is like do, for an operation with a result.
-func doFor[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
+// updateWithResult is like update, for an operation with a result.
+func updateWithResult[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
 	return transact(ctx, s, s.backend.Update, run)
 }
 
-// doMachine is like doFor, but uses Backend.UpdateMachine.
-func doMachine[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
+// updateMachine is like updateWithResult, but uses Backend.UpdateMachine.
+func updateMachine[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
 	return transact(ctx, s, s.backend.UpdateMachine, run)
 }
 
 // transact runs an operation and writes the batches that it has changed. After the commit, it cancels the waiting orders
 // of the batches that have failed in it.
-func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, func(Tx) error) error, run func(*tx) (T, error)) (T, error) {
+func transact[T any](ctx context.Context, s *Core, in func(context.Context, func(Tx) error) error, run func(*tx) (T, error)) (T, error) {
 	type outcome struct {
 		value  T
 		failed []*order.Batch
 	}
 
-	out, err := Result(ctx, in, func(raw Tx) (out outcome, err error) {
+	out, err := RunWithResult(ctx, in, func(raw Tx) (out outcome, err error) {
 		t := &tx{Tx: raw}
 		out.value, err = run(t)
 		if err != nil || t.cache == nil {
@@ -178,19 +178,19 @@ func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, fu
 
 	for _, b := range out.failed {
 		// Ignore the error: the batch is closed, and catchUp cancels the remaining orders later.
-		s.emptyBatch(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
+		s.cancelWaitingOrders(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
 	}
 
 	return out.value, err
 }
 
-func view[T any](ctx context.Context, s *Ledger, run func(Reader) (T, error)) (T, error) {
-	return Result(ctx, s.backend.View, run)
+func view[T any](ctx context.Context, s *Core, run func(Reader) (T, error)) (T, error) {
+	return RunWithResult(ctx, s.backend.View, run)
 }
 
-// Result runs an operation through a function such as Backend.Update, and returns the operation's result. If the
+// RunWithResult runs an operation through a function such as Backend.Update, and returns the operation's result. If the
 // operation is retried, the result comes from the last attempt.
-func Result[X, T any](ctx context.Context, in func(context.Context, func(X) error) error, run func(X) (T, error)) (T, error) {
+func RunWithResult[X, T any](ctx context.Context, in func(context.Context, func(X) error) error, run func(X) (T, error)) (T, error) {
 	var out, none T
 	err := in(ctx, func(t X) (err error) {
 		out, err = run(t)

@@ -24,7 +24,7 @@ type personRecord struct {
 	LockedBy  string    `json:"locked_by,omitempty"`
 }
 
-func (r personRecord) locked() bool { return !r.LockedAt.IsZero() }
+func (r personRecord) isLocked() bool { return !r.LockedAt.IsZero() }
 
 func (r personRecord) person(name string) store.Person {
 	return store.Person{Name: name, Role: r.Role, CreatedAt: r.CreatedAt, LastLogin: r.LastLogin, LockedAt: r.LockedAt, LockedBy: r.LockedBy}
@@ -55,22 +55,22 @@ const maxSessions = 64
 
 // Login opens a session. The key must belong to a person, or there must be an
 // invitation.
-func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error) {
+func (s *Core) Login(ctx context.Context, l store.Login) (store.Person, error) {
 	var out store.Person
-	err := s.do(ctx, func(t *tx) error {
+	err := s.update(ctx, func(t *tx) error {
 		var events []audit.Event
-		e, err := entryOf(t.Tx, l.Fingerprint, l.Invitation, l.At)
+		e, err := lookUpLogin(t.Tx, l.Fingerprint, l.Invitation, l.At)
 		if err != nil {
 			return err
 		}
 
-		name, person, key, inv, known, invited := e.name, e.person, e.key, e.inv, e.known, e.invited
+		name, person, key, inv, known, invited := e.name, e.person, e.key, e.invitation, e.keyKnown, e.invited
 		actor := "person:" + name
 		event := func(action string, detail map[string]string) {
 			events = append(events, audit.Event{At: l.At, Actor: actor, Action: action, Subject: actor, Detail: detail})
 		}
-		if e.claimed != "" {
-			gone, err := t.claim(e.claimed, l)
+		if e.previousKeyOwner != "" {
+			gone, err := t.keyTakeoverEvent(e.previousKeyOwner, l)
 			if err != nil {
 				return err
 			}
@@ -79,7 +79,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 		}
 
 		if invited {
-			if !e.exists {
+			if !e.personExists {
 				person = personRecord{Role: inv.Role, CreatedAt: l.At.UTC()}
 				event("person.create", map[string]string{"role": inv.Role, "invited_by": inv.By})
 			} else if wire.Outranks(inv.Role, person.Role) {
@@ -96,7 +96,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 		}
 
 		event("person.login", map[string]string{"key": l.Fingerprint})
-		drop, err := t.surplus(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.Key == l.Fingerprint })
+		drop, err := t.sessionsToEvict(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.Key == l.Fingerprint })
 		if err != nil {
 			return err
 		}
@@ -131,8 +131,8 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 		rec := sessionRecord{Person: name, Key: l.Fingerprint, Touched: l.Touched, CreatedAt: l.At.UTC(), ExpiresAt: l.ExpiresAt.UTC()}
 		t.Put(Sessions, []byte(l.Session.Hex()), mustJSON(rec))
 		out = person.person(name)
-		if !e.exists { // a removed person with the same name may have left orders behind
-			if _, err := s.endLeftBehind(t, store.PersonChange{By: machine.By{Actor: actor}, At: l.At, Name: name}); err != nil {
+		if !e.personExists { // a removed person with the same name may have left orders behind
+			if _, err := s.cancelLeftoverOrders(t, store.PersonChange{By: machine.Requester{Actor: actor}, At: l.At, Name: name}); err != nil {
 				return err
 			}
 		}
@@ -145,76 +145,76 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 	return out, nil
 }
 
-// entry holds the key, invitation and person that the store found for a login attempt.
-type entry struct {
-	name    string
-	person  personRecord
-	exists  bool // the person exists
-	key     keyRecord
-	known   bool // the key is known
-	inv     invitationRecord
-	invited bool // the invitation is valid for this person
-	// claimed is the name of another person who registered this key but never logged in with it, or "". The
+// loginLookup holds the key, invitation and person that the store found for a login attempt.
+type loginLookup struct {
+	name         string
+	person       personRecord
+	personExists bool // the person exists
+	key          keyRecord
+	keyKnown     bool // the key is known
+	invitation   invitationRecord
+	invited      bool // the invitation is valid for this person
+	// previousKeyOwner is the name of another person who registered this key but never logged in with it, or "". The
 	// login reassigns such a key to the person who is logging in.
-	claimed string
+	previousKeyOwner string
 }
 
-// entryOf finds the person who can log in with this key or invitation. If the login is not allowed, it returns
-// store.ErrRefused or a *store.OthersKeyError.
-func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Time) (e entry, err error) {
-	if e.key, e.known, err = get[keyRecord](t, Keys, fingerprint); err != nil {
+// lookUpLogin finds the person who can log in with this key or invitation. If the login is not allowed, it returns
+// store.ErrLoginRefused or a *store.OthersKeyError.
+func lookUpLogin(t Reader, fingerprint string, invitation secret.Digest, now time.Time) (e loginLookup, err error) {
+	if e.key, e.keyKnown, err = get[keyRecord](t, Keys, fingerprint); err != nil {
 		return e, err
 	}
-	if e.inv, e.invited, err = get[invitationRecord](t, Invitations, invitation.Hex()); err != nil {
+	if e.invitation, e.invited, err = get[invitationRecord](t, Invitations, invitation.Hex()); err != nil {
 		return e, err
 	}
 
-	e.invited = e.invited && now.Before(e.inv.ExpiresAt)
-	if e.known && e.invited && e.inv.Person != e.key.Person {
+	e.invited = e.invited && now.Before(e.invitation.ExpiresAt)
+	if e.keyKnown && e.invited && e.invitation.Person != e.key.Person {
 		// Registering a public key does not prove ownership, but logging in with it does. The invited person
 		// therefore takes over the key, unless its current owner has logged in with it.
 		if !e.key.LastUsed.IsZero() {
 			e.name = e.key.Person
-			return e, &store.OthersKeyError{Key: fingerprint, Owner: e.key.Person, Invited: e.inv.Person}
+			return e, &store.OthersKeyError{Key: fingerprint, Owner: e.key.Person, Invited: e.invitation.Person}
 		}
-		e.claimed, e.key, e.known = e.key.Person, keyRecord{}, false
+		e.previousKeyOwner, e.key, e.keyKnown = e.key.Person, keyRecord{}, false
 	}
 
 	// A known key can log in without an invitation. A valid invitation is still used up, because it may grant a
 	// higher role.
 	switch {
-	case e.known:
+	case e.keyKnown:
 		e.name = e.key.Person
 	case e.invited:
-		e.name = e.inv.Person
+		e.name = e.invitation.Person
 	default:
-		return e, store.ErrRefused
+		return e, store.ErrLoginRefused
 	}
 
-	if e.person, e.exists, err = get[personRecord](t, Persons, e.name); err != nil {
+	if e.person, e.personExists, err = get[personRecord](t, Persons, e.name); err != nil {
 		return e, err
 	}
-	if e.person.locked() || (!e.exists && !e.invited) {
-		return e, store.ErrRefused
+	if e.person.isLocked() || (!e.personExists && !e.invited) {
+		return e, store.ErrLoginRefused
 	}
 	if e.person.Role != wire.RoleLimited || e.invited {
 		return e, nil
 	}
 
 	limit, found, err := get[limitRecord](t, KeyLimits, fingerprint)
-	if err == nil && (!found || limit.ended(now)) {
-		return e, store.ErrRefused
+	if err == nil && (!found || limit.isExpired(now)) {
+		return e, store.ErrLoginRefused
 	}
 
 	return e, err
 }
 
-// claim returns the audit event for taking a key away from a person who never logged in with it. It returns an
+// keyTakeoverEvent returns the audit event for taking a key away from a person who never logged in with it. It returns an
 // error if that would leave no owner able to log in. The caller reassigns the key.
-func (t *tx) claim(from string, l store.Login) (audit.Event, error) {
+func (t *tx) keyTakeoverEvent(from string, l store.Login) (audit.Event, error) {
 	p, _, err := get[personRecord](t.Tx, Persons, from)
-	if err == nil && p.Role == wire.RoleOwner && !p.locked() {
-		err = t.guarded("", l.Fingerprint)
+	if err == nil && p.Role == wire.RoleOwner && !p.isLocked() {
+		err = t.checkOwnerRemains("", l.Fingerprint)
 	}
 	return audit.Event{
 		At:      l.At,
@@ -225,9 +225,9 @@ func (t *tx) claim(from string, l store.Login) (audit.Event, error) {
 }
 
 // MayLogin implements store.Principals.
-func (s *Ledger) MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error) {
+func (s *Core) MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
-		e, err := entryOf(t, fingerprint, invitation, now)
+		e, err := lookUpLogin(t, fingerprint, invitation, now)
 		if errors.As(err, new(*store.OthersKeyError)) {
 			err = nil // the key is known, so let the login proceed; Login will return this error
 		}
@@ -238,8 +238,8 @@ func (s *Ledger) MayLogin(ctx context.Context, fingerprint string, invitation se
 }
 
 // Logout ends a session.
-func (s *Ledger) Logout(ctx context.Context, session secret.Digest, now time.Time) error {
-	return s.do(ctx, func(t *tx) error {
+func (s *Core) Logout(ctx context.Context, session secret.Digest, now time.Time) error {
+	return s.update(ctx, func(t *tx) error {
 		r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
 		if err != nil {
 			return err
@@ -254,25 +254,25 @@ func (s *Ledger) Logout(ctx context.Context, session secret.Digest, now time.Tim
 }
 
 // Invite stores an invitation and voids a previous one for the same person.
-func (s *Ledger) Invite(ctx context.Context, i store.Invitation) error {
-	return s.doAs(ctx, i.Session, func(t *tx) error {
-		if err := t.vouched(i.Session, i.Proof, i.At); err != nil {
+func (s *Core) Invite(ctx context.Context, i store.Invitation) error {
+	return s.updateAs(ctx, i.Session, func(t *tx) error {
+		if err := t.checkVouched(i.Session, i.Proof, i.At); err != nil {
 			return err
 		}
 
-		if i.Alone {
-			if err := s.lockOthers(t, i); err != nil {
+		if i.LockOutOthers {
+			if err := s.lockOtherOwners(t, i); err != nil {
 				return err
 			}
 		}
 
 		if p, _, err := get[personRecord](t.Tx, Persons, i.Person); err != nil {
 			return err
-		} else if p.locked() {
+		} else if p.isLocked() {
 			return store.ErrLocked
 		}
 
-		err := delWhere(t, Invitations, func(r invitationRecord) bool {
+		err := deleteWhere(t, Invitations, func(r invitationRecord) bool {
 			return r.Person == i.Person || !i.At.Before(r.ExpiresAt)
 		})
 		if err != nil {
@@ -286,11 +286,11 @@ func (s *Ledger) Invite(ctx context.Context, i store.Invitation) error {
 	})
 }
 
-// surplus returns the sessions to evict so that a new one fits within the limit. Of the person's sessions that
+// sessionsToEvict returns the sessions to evict so that a new one fits within the limit. Of the person's sessions that
 // match the predicate, it picks the oldest.
-func (t *tx) surplus(person string, limit int, is func(sessionRecord) bool) ([]string, error) {
+func (t *tx) sessionsToEvict(person string, limit int, is func(sessionRecord) bool) ([]string, error) {
 	created := map[string]time.Time{}
-	err := eachWith(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {
+	err := eachContaining(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {
 		if r.Person == person && is(r) {
 			created[k] = r.CreatedAt
 		}
@@ -301,7 +301,7 @@ func (t *tx) surplus(person string, limit int, is func(sessionRecord) bool) ([]s
 }
 
 // Principal returns the owner of a session or token.
-func (s *Ledger) Principal(ctx context.Context, d secret.Digest, now time.Time) (store.Principal, error) {
+func (s *Core) Principal(ctx context.Context, d secret.Digest, now time.Time) (store.Principal, error) {
 	return view(ctx, s, func(t Reader) (store.Principal, error) {
 		if who, err := sessionOwner(t, d, "", now); !errors.Is(err, store.ErrNotFound) {
 			return who, err

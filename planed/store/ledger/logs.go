@@ -25,29 +25,29 @@ func (r logRecord) expired(now time.Time) bool {
 }
 
 // UploadLog implements store.Logs.
-func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploaded, error) {
+func (s *Core) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploadResult, error) {
 	var open bool // whether a log was requested and this upload is the response
-	validity, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ machinecred.Validity) error {
-		open = h.logs != 0 && h.logs == milli(u.Request)
-		return limit(h.uploadLimiter.Charge(machine.CostUpload, u.MinInterval, u.At))
+	validity, err := s.preauthenticate(ctx, u.Machine, u.At, u.Presented.Validity, func(h *Hot, _ machinecred.Validity) error {
+		open = h.logsRequestedAt != 0 && h.logsRequestedAt == unixMilli(u.RequestedAt)
+		return limitError(h.uploadLimiter.Charge(machine.CostUpload, u.MinInterval, u.At))
 	})
-	if err != nil || !accepted(validity) || !open {
-		return store.LogUploaded{Validity: validity}, err
+	if err != nil || !isAccepted(validity) || !open {
+		return store.LogUploadResult{Validity: validity}, err
 	}
 
 	packed, truncated, err := u.Content()
 	if err != nil {
-		return store.LogUploaded{Validity: validity}, err
+		return store.LogUploadResult{Validity: validity}, err
 	}
 
-	return doFor(ctx, s, func(t *tx) (out store.LogUploaded, err error) {
+	return updateWithResult(ctx, s, func(t *tx) (out store.LogUploadResult, err error) {
 		r, err := t.Machine(u.Machine)
 		if err != nil {
 			return out, err
 		}
 
-		validity, events, _ := r.Use(u.Presented, u.At)
-		if out.Validity = validity; !accepted(validity) || !r.AnswerLogs(u.Request) {
+		validity, events, _ := r.RecordUse(u.Presented, u.At)
+		if out.Validity = validity; !isAccepted(validity) || !r.ClearLogRequest(u.RequestedAt) {
 			return out, nil
 		}
 
@@ -59,7 +59,7 @@ func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUpl
 		id := []byte(r.ID)
 		t.SetCounter(LogTexts, total)
 		t.Put(LogTexts, id, packed)
-		t.Put(Logs, id, mustJSON(logRecord{u.Request.UTC(), u.At.UTC(), truncated}))
+		t.Put(Logs, id, mustJSON(logRecord{u.RequestedAt.UTC(), u.At.UTC(), truncated}))
 		t.PutMachine(r)
 		out.Stored = true
 		return out, t.Append(events...)
@@ -86,12 +86,12 @@ func (t *tx) pruneLogs(now time.Time) (int, error) {
 		if r.expired(now) {
 			expired = append(expired, id)
 		}
-		if len(expired) == perGroup {
-			return errEnough
+		if len(expired) == cleanupGroupSize {
+			return errStopScan
 		}
 		return nil
 	})
-	if err != nil && !errors.Is(err, errEnough) {
+	if err != nil && !errors.Is(err, errStopScan) {
 		return 0, err
 	}
 
@@ -103,13 +103,13 @@ func (t *tx) pruneLogs(now time.Time) (int, error) {
 }
 
 // Log implements store.Logs.
-func (s *Ledger) Log(ctx context.Context, id string, by machine.By, now time.Time) (log store.Log, err error) {
+func (s *Core) Log(ctx context.Context, id string, by machine.Requester, now time.Time) (log store.Log, err error) {
 	r, err := s.Machine(ctx, id)
 	if err != nil {
 		return log, err
 	}
 
-	if err := r.ShowsLog(by); err != nil {
+	if err := r.CheckMayReadLog(by); err != nil {
 		return log, err
 	}
 

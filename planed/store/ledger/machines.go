@@ -19,26 +19,26 @@ import (
 
 // ApplyCheckIn applies a check-in that Hot.CheckIn could not answer. It verifies the credential again, against the row
 // (R25). The argument "screened" is the result of Hot.CheckIn.
-func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
+func (s *Core) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
 	body, err := c.Body()
 	if err != nil {
 		return screened, err
 	}
 
-	did, err := doMachine(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
+	did, err := updateMachine(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
 		r, err := t.Machine(c.Machine)
 		if err != nil {
 			return did, err
 		}
 
 		checkIn := c.CheckIn
-		checkIn.Late = t.Late(r.ID, c.Mark)
+		checkIn.IsLate = t.IsOutOfOrder(r.ID, c.Header)
 		before := history.ReportOf(r)
 		versions := r.Reported.Releases
 		outcome := r.RecordCheckIn(checkIn, body)
-		did = store.CheckInResult{Validity: outcome.Validity, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
-			Versions: r.Versions, Orders: screened.Orders, Interval: r.Reported.Interval, Forgot: r.Reported.Forgot}
-		if !accepted(outcome.Validity) {
+		did = store.CheckInResult{Validity: outcome.Validity, Generation: r.Credential.Generation, Asked: r.Pending, TargetKind: r.Credential.Keys.RequestedKind,
+			Versions: r.Versions, HasOrders: screened.HasOrders, Interval: r.Reported.Interval, DiskForgot: r.Reported.Forgot}
+		if !isAccepted(outcome.Validity) {
 			return did, nil
 		}
 
@@ -48,7 +48,7 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 			t.indexHealth(r.ID, versions, r.Reported.Releases)
 		}
 
-		if !checkIn.Late {
+		if !checkIn.IsLate {
 			var lazy LazyWrite
 			lazy.recordCheckIn(r.Versions, &checkIn)
 			t.WriteLazily(r.ID, lazy, c.At)
@@ -68,49 +68,49 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 	return did, nil
 }
 
-// screen verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
-// busy. If the credential is accepted, screen calls charge and returns its error.
-func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
+// preauthenticate verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
+// busy. If the credential is accepted, it calls charge and returns its error.
+func (s *Core) preauthenticate(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
 	charge func(*Hot, machinecred.Validity) error) (validity machinecred.Validity, err error) {
 	var refusal error
 	err = s.backend.UpdateHot(ctx, id, at, func(h *Hot) LazyWrite {
-		if validity, refusal = judge(&h.Credential), nil; accepted(validity) {
+		if validity, refusal = judge(&h.Credential), nil; isAccepted(validity) {
 			refusal = charge(h, validity)
 		}
-		return h.refused(validity, at)
+		return h.recordRefusal(validity, at)
 	})
 	return validity, cmp.Or(err, refusal)
 }
 
 // Rotate stages the next credential of a machine.
-func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotated, error) {
-	validity, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, validity machinecred.Validity) error {
+func (s *Core) Rotate(ctx context.Context, rot store.Rotation) (machine.RotationOutcome, error) {
+	validity, err := s.preauthenticate(ctx, rot.Machine, rot.At, rot.Presented.Validity, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostCredential
 		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
 			cost = machine.CostRead
 		}
 		return h.charge(cost, validity, rot.MinInterval, rot.At)
 	})
-	if err != nil || !accepted(validity) {
-		return machine.Rotated{Validity: validity}, err
+	if err != nil || !isAccepted(validity) {
+		return machine.RotationOutcome{Validity: validity}, err
 	}
 
-	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
-		if rot.Join != nil && r.Advance.Unused() {
-			return t.join(r, rot)
+	did, err := s.updateCredential(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {
+		if rot.Join != nil && r.Advance.IsUnused() {
+			return t.applyJoin(r, rot)
 		}
 		return r.Rotate(rot.Presented, rot.Generation, rot.Digest, rot.At)
 	})
 
-	return did.Rotated, err
+	return did.RotationOutcome, err
 }
 
-// join applies the first request of a machine that was admitted in advance, and moves the row to its installation.
-func (t *tx) join(r *machine.Row, rot store.Rotation) (machine.Rotated, []audit.Event, error) {
+// applyJoin applies the first request of a machine that was admitted in advance, and moves the row to its installation.
+func (t *tx) applyJoin(r *machine.Row, rot store.Rotation) (machine.RotationOutcome, []audit.Event, error) {
 	before := r.Installation
 	key := []byte(rot.Join.Installation.Hex())
 	if id := t.Get(Installations, key); id != nil && string(id) != r.ID {
-		return machine.Rotated{}, nil, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
+		return machine.RotationOutcome{}, nil, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
 	}
 	did, events, err := r.Join(rot.Presented, rot.Generation, rot.Digest, *rot.Join, rot.At)
 	if r.Installation != before {
@@ -121,44 +121,44 @@ func (t *tx) join(r *machine.Row, rot store.Rotation) (machine.Rotated, []audit.
 }
 
 // Certify decides whether the machine gets a certificate, and records the key to certify.
-func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Certified, error) {
+func (s *Core) Certify(ctx context.Context, c store.Certification) (store.CertifyResult, error) {
 	var trial machinecred.Row
 	judge := func(r *machinecred.Row) machinecred.Validity {
 		trial = *r
-		validity, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
+		validity, _, _ := trial.Certify(c.Bearer, c.PresentedKey, c.NewKey)
 		return validity
 	}
 
-	validity, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, validity machinecred.Validity) error {
+	validity, err := s.preauthenticate(ctx, c.Machine, c.At, judge, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostWrite
 		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
 			cost = machine.CostCredential
 		}
 		return h.charge(cost, validity, c.MinInterval, c.At)
 	})
-	if err != nil || !accepted(validity) {
-		return store.Certified{Rotated: machine.Rotated{Validity: validity}}, err
+	if err != nil || !isAccepted(validity) {
+		return store.CertifyResult{RotationOutcome: machine.RotationOutcome{Validity: validity}}, err
 	}
 
-	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
-		return r.Certify(c.Certification)
+	return s.updateCredential(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.RotationOutcome, []audit.Event, error) {
+		return r.Certify(c.CertRequest)
 	})
 }
 
-// advance loads a machine's row, calls decide to update its credential, and writes the result. If the row does
-// not exist, advance compares the proof with machinecred.Nobody, so that the response time does not reveal whether
+// updateCredential loads a machine's row, calls decide to update its credential, and writes the result. If the row does
+// not exist, it compares the proof with machinecred.UnknownRow, so that the response time does not reveal whether
 // the machine exists.
-func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
-	decide func(*tx, *machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
+func (s *Core) updateCredential(ctx context.Context, id string, by machine.PresentedCredential,
+	decide func(*tx, *machine.Row) (machine.RotationOutcome, []audit.Event, error)) (store.CertifyResult, error) {
 	type outcome struct {
-		did     store.Certified
+		result  store.CertifyResult
 		refused error // does not roll back the transaction, so the use of the credential is still recorded
 	}
 
-	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
+	out, err := updateMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
 		if errors.Is(err, store.ErrNotFound) {
-			o.did.Validity = by.Judge(&machinecred.Nobody)
+			o.result.Validity = by.Validity(&machinecred.UnknownRow)
 			return o, nil
 		}
 		if err != nil {
@@ -166,9 +166,9 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 		}
 
 		var events []audit.Event
-		o.did.Rotated, events, o.refused = decide(t, r)
-		o.did.Generation = r.Credential.Generation
-		if !o.did.Changed {
+		o.result.RotationOutcome, events, o.refused = decide(t, r)
+		o.result.Generation = r.Credential.Generation
+		if !o.result.Changed {
 			return o, nil
 		}
 
@@ -176,20 +176,20 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 		return o, t.Append(events...)
 	})
 	if err != nil {
-		return store.Certified{}, err
+		return store.CertifyResult{}, err
 	}
 
-	return out.did, out.refused
+	return out.result, out.refused
 }
 
 // NoteBehind implements store.Machines.
-func (s *Ledger) NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error {
-	if r, err := s.Machine(ctx, id); err != nil || !r.NoteBehind(p, now) {
+func (s *Core) NoteBehind(ctx context.Context, id string, p machine.Policy, now time.Time) error {
+	if r, err := s.Machine(ctx, id); err != nil || !r.RecordStaleCredential(p, now) {
 		return err
 	}
-	_, err := doMachine(ctx, s, func(t *tx) (struct{}, error) {
+	_, err := updateMachine(ctx, s, func(t *tx) (struct{}, error) {
 		r, err := t.Machine(id)
-		if err == nil && r.NoteBehind(p, now) {
+		if err == nil && r.RecordStaleCredential(p, now) {
 			t.PutMachine(r)
 		}
 		return struct{}{}, err
@@ -198,22 +198,22 @@ func (s *Ledger) NoteBehind(ctx context.Context, id string, p machine.Policy, no
 }
 
 // Admit creates or updates the machine record for an installation.
-func (s *Ledger) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.Admitted, error) {
-	return doFor(ctx, s, func(t *tx) (store.Admitted, error) {
-		if err := t.live(a.By.Session); err != nil {
-			return store.Admitted{}, err
+func (s *Core) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.AdmitResult, error) {
+	return updateWithResult(ctx, s, func(t *tx) (store.AdmitResult, error) {
+		if err := t.checkSessionValid(a.By.Session); err != nil {
+			return store.AdmitResult{}, err
 		}
 		return s.admit(t, a, now)
 	})
 }
 
 // admit is like Admit, but runs in the caller's transaction.
-func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Admitted, err error) {
-	if err := t.touched(a.By, now); err != nil {
+func (s *Core) admit(t *tx, a machine.Admission, now time.Time) (out store.AdmitResult, err error) {
+	if err := t.checkAdmissionSigner(a.By, now); err != nil {
 		return out, err
 	}
 
-	if a.Again != nil {
+	if a.FormerIdentity != nil {
 		return t.recreate(a, now)
 	}
 
@@ -230,8 +230,8 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 			return out, err
 		}
 
-		out = store.Admitted{Row: r, Outcome: outcome}
-		if outcome != machinecred.Replaced {
+		out = store.AdmitResult{Row: r, Outcome: outcome}
+		if outcome != machinecred.AdmitReplaced {
 			return out, nil
 		}
 
@@ -245,32 +245,32 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 		return out, err
 	}
 
-	out = store.Admitted{Row: r, Outcome: machinecred.Made}
+	out = store.AdmitResult{Row: r, Outcome: machinecred.AdmitNew}
 	t.AddMachine(r)
 	return out, t.Append(events...)
 }
 
 // recreate admits a machine under its former ID (R57).
-func (t *tx) recreate(a machine.Admission, now time.Time) (out store.Admitted, err error) {
+func (t *tx) recreate(a machine.Admission, now time.Time) (out store.AdmitResult, err error) {
 	if !a.By.ManagesAll() {
-		return out, notYours("only an operator or owner can admit a machine again")
+		return out, notYoursError("only an operator or owner can admit a machine again")
 	}
 
 	var before machine.Row
-	was, err := t.Machine(a.Again.ID)
+	was, err := t.Machine(a.FormerIdentity.ID)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		was = nil
 	case err != nil:
 		return out, err
 	case was.Deleted != nil:
-		return out, &store.GoneError{Deleted: was.Gone()}
+		return out, &store.GoneError{Deleted: was.DeletedView()}
 	default:
 		before = *was
 	}
 
 	installation := []byte(a.Installation.Hex())
-	if id := t.Get(Installations, installation); id != nil && string(id) != a.Again.ID {
+	if id := t.Get(Installations, installation); id != nil && string(id) != a.FormerIdentity.ID {
 		return out, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
 	}
 
@@ -288,26 +288,26 @@ func (t *tx) recreate(a machine.Admission, now time.Time) (out store.Admitted, e
 		t.retireName(before.Name, r)
 	}
 
-	return store.Admitted{Row: r, Outcome: machinecred.Made}, t.Append(events...)
+	return store.AdmitResult{Row: r, Outcome: machinecred.AdmitNew}, t.Append(events...)
 }
 
 // Edit applies a person's change to one row.
-func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine.Row, error) {
+func (s *Core) Edit(ctx context.Context, id string, ch store.Change) (*machine.Row, error) {
 	var out *machine.Row
-	err := s.doAs(ctx, ch.By.Session, func(t *tx) error {
+	err := s.updateAs(ctx, ch.By.Session, func(t *tx) error {
 		r, err := t.Machine(id)
 		if err != nil {
 			return err
 		}
 
 		if ch.Transfer != nil {
-			if err := t.receives(*ch.Transfer); err != nil {
+			if err := t.checkCanOwnMachine(*ch.Transfer); err != nil {
 				return err
 			}
 		}
 
 		if r.Deleted != nil {
-			return &store.GoneError{Deleted: r.Gone()}
+			return &store.GoneError{Deleted: r.DeletedView()}
 		}
 
 		name := r.Name
@@ -326,7 +326,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		}
 
 		if ch.Transfer != nil {
-			if err := t.vouched(ch.By.Session, ch.By.Proof, ch.At); err != nil {
+			if err := t.checkVouched(ch.By.Session, ch.By.Proof, ch.At); err != nil {
 				return err
 			}
 		}
@@ -334,7 +334,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		t.PutMachine(r)
 		t.retireName(name, r)
 		if isReplaced(r) && !wasReplaced {
-			t.trackDepartures(versions, nil)
+			t.trackLeftFailing(versions, nil)
 		}
 
 		if ch.Delete {
@@ -350,8 +350,10 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		case ch.Transfer != nil:
 			return s.transferOrders(t, r, ch)
 		case ch.Delete:
-			_, err := s.endOpen(t, id, func(order.Entry) bool { return true },
-				func(o *order.Order) []audit.Event { return o.End(wire.OrderMachineDeleted, ch.By.Actor, ch.At) })
+			_, err := s.endMachineOrders(t, id, func(order.QueueEntry) bool { return true },
+				func(o *order.Order) []audit.Event {
+					return o.EndWithoutReport(wire.OrderMachineDeleted, ch.By.Actor, ch.At)
+				})
 			return err
 		}
 
@@ -372,16 +374,16 @@ func (t *tx) retireName(name string, r *machine.Row) {
 	}
 }
 
-// IsRetired implements store.Machines.
-func (s *Ledger) IsRetired(ctx context.Context, name string) (bool, error) {
+// IsNameRetired implements store.Machines.
+func (s *Core) IsNameRetired(ctx context.Context, name string) (bool, error) {
 	return view(ctx, s, func(t Reader) (bool, error) { return t.Get(RetiredNames, []byte(name)) != nil, nil })
 }
 
 // Machine reads one row.
-func (s *Ledger) Machine(ctx context.Context, id string) (*machine.Row, error) {
+func (s *Core) Machine(ctx context.Context, id string) (*machine.Row, error) {
 	r, err := view(ctx, s, func(t Reader) (*machine.Row, error) { return t.Machine(id) })
 	if err == nil && r.Deleted != nil {
-		return nil, &store.GoneError{Deleted: r.Gone()}
+		return nil, &store.GoneError{Deleted: r.DeletedView()}
 	}
 	return r, err
 }

@@ -36,7 +36,7 @@ type undoneRecord struct {
 	Redone  bool        `json:"redone,omitempty"`
 }
 
-// signed is the stored form of a rotation.Signed.
+// signed is the stored form of a rotation.SignedStatement.
 type signed struct {
 	Statement string `json:"statement"`
 	Signature string `json:"signature"`
@@ -65,17 +65,17 @@ type runRecord struct {
 }
 
 func encodeRotation(s *rotation.State) []byte {
-	rec := rotationRecord{Version: s.Version, Digest: hexDigest(s.Digest), Second: s.Second, SDigest: hexDigest(s.SecondDigest), High: s.High,
+	rec := rotationRecord{Version: s.Version, Digest: hexDigest(s.Digest), Second: s.SecondaryVersion, SDigest: hexDigest(s.SecondaryDigest), High: s.HighestVersion,
 		Signed: signed(s.Signed)}
 	if r := s.Run; r != nil {
 		rec.Run = &runRecord{From: r.From, To: r.To, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
-			Back: r.Back, Aborted: r.Aborted, Drill: r.Drill, Until: utc(r.Until), By: r.By, StartedAt: utc(r.StartedAt), StepAt: utc(r.StepAt),
-			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
+			Back: r.RollingBack, Aborted: r.Aborted, Drill: r.Drill, Until: utc(r.DrillUntil), By: r.StartedBy, StartedAt: utc(r.StartedAt), StepAt: utc(r.StepStartedAt),
+			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Excluded, Missed: r.Stragglers,
 			FromSigned: signed(r.FromSigned), ToSigned: signed(r.ToSigned)}
 	}
 
 	if u := s.Undone; u != nil {
-		rec.Undone = &undoneRecord{High: u.High, Live: u.Live, Redone: u.Redone}
+		rec.Undone = &undoneRecord{High: u.HighestVersion, Live: u.ValidVersions, Redone: u.Redone}
 		for _, d := range u.Retired {
 			rec.Undone.Retired = append(rec.Undone.Retired, hexDigest(d))
 		}
@@ -103,17 +103,17 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 		return s, fmt.Errorf("cannot read the state of the %s rotation: %s", kind, err)
 	}
 
-	s.Version, s.Digest, s.High = rec.Version, secret.Digest(rec.Digest), rec.High
-	s.Second, s.SecondDigest, s.Signed = rec.Second, secret.Digest(rec.SDigest), rotation.Signed(rec.Signed)
+	s.Version, s.Digest, s.HighestVersion = rec.Version, secret.Digest(rec.Digest), rec.High
+	s.SecondaryVersion, s.SecondaryDigest, s.Signed = rec.Second, secret.Digest(rec.SDigest), rotation.SignedStatement(rec.Signed)
 	if r := rec.Run; r != nil {
 		s.Run = &rotation.Run{From: r.From, To: r.To, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
-			Back: r.Back, Aborted: r.Aborted, Drill: r.Drill, Until: r.Until, By: r.By, StartedAt: r.StartedAt, StepAt: r.StepAt,
-			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
-			FromSigned: rotation.Signed(r.FromSigned), ToSigned: rotation.Signed(r.ToSigned)}
+			RollingBack: r.Back, Aborted: r.Aborted, Drill: r.Drill, DrillUntil: r.Until, StartedBy: r.By, StartedAt: r.StartedAt, StepStartedAt: r.StepAt,
+			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Excluded: r.Leave, Stragglers: r.Missed,
+			FromSigned: rotation.SignedStatement(r.FromSigned), ToSigned: rotation.SignedStatement(r.ToSigned)}
 	}
 
 	if u := rec.Undone; u != nil {
-		s.Undone = &rotation.Undone{High: u.High, Live: u.Live, Redone: u.Redone}
+		s.Undone = &rotation.Undone{HighestVersion: u.High, ValidVersions: u.Live, Redone: u.Redone}
 		for _, d := range u.Retired {
 			s.Undone.Retired = append(s.Undone.Retired, secret.Digest(d))
 		}
@@ -123,7 +123,7 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 }
 
 // RotationState returns the rotation state for one kind of material.
-func (s *Ledger) RotationState(ctx context.Context, kind string) (st rotation.State, err error) {
+func (s *Core) RotationState(ctx context.Context, kind string) (st rotation.State, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		st, err = decodeRotation(kind, t.Get(Rotations, []byte(kind)))
 		return err
@@ -131,11 +131,11 @@ func (s *Ledger) RotationState(ctx context.Context, kind string) (st rotation.St
 	return st, err
 }
 
-// Steer changes the rotation state for one kind of material. It resets the use counts if a different version
+// UpdateRotation changes the rotation state for one kind of material. It resets the use counts if a different version
 // starts to retire.
-func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
-	return doFor(ctx, s, func(t *tx) (st rotation.State, err error) {
-		if err := t.live(session); err != nil {
+func (s *Core) UpdateRotation(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
+	return updateWithResult(ctx, s, func(t *tx) (st rotation.State, err error) {
+		if err := t.checkSessionValid(session); err != nil {
 			return st, err
 		}
 
@@ -144,7 +144,7 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 			return st, err
 		}
 
-		retiring, before := st.Retiring(), st.Digest
+		retiring, before := st.RetiringVersion(), st.Digest
 		events, err := f(&st)
 		if err != nil {
 			return st, err
@@ -161,7 +161,7 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 			t.Put(Replacements, []byte(kind), mustJSON(utc(events[0].At)))
 		}
 
-		if now := st.Retiring(); now != retiring && now != 0 {
+		if now := st.RetiringVersion(); now != retiring && now != 0 {
 			if err := t.ResetUses(kind); err != nil {
 				return st, err
 			}
@@ -171,31 +171,31 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 	})
 }
 
-// Material verifies the credential of a machine that fetches material.
-func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
+// AuthenticateFetch verifies the credential of a machine that fetches material.
+func (s *Core) AuthenticateFetch(ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
 	if validity, done, err := s.authenticate(ctx, id, presented, now, minInterval); done || err != nil {
 		return validity, err
 	}
-	return doMachine(ctx, s, func(t *tx) (machinecred.Validity, error) {
-		_, validity, err := s.use(t, id, presented, now)
+	return updateMachine(ctx, s, func(t *tx) (machinecred.Validity, error) {
+		_, validity, err := s.useCredential(t, id, presented, now)
 		return validity, err
 	})
 }
 
-// use verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
+// useCredential verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
 // machine does not exist, the returned row is nil.
-func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, machinecred.Validity, error) {
+func (s *Core) useCredential(t *tx, id string, presented machine.PresentedCredential, now time.Time) (*machine.Row, machinecred.Validity, error) {
 	r, err := t.Machine(id)
 	if errors.Is(err, store.ErrNotFound) {
-		return nil, presented.Judge(&machinecred.Nobody), nil
+		return nil, presented.Validity(&machinecred.UnknownRow), nil
 	}
 	if err != nil {
 		return nil, machinecred.Unknown, err
 	}
 
-	validity, events, changed := r.Use(presented, now)
+	validity, events, changed := r.RecordUse(presented, now)
 	if !changed {
 		return r, validity, nil
 	}
@@ -206,33 +206,33 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 
 // authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Ledger) authenticate(
-	ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration,
+func (s *Core) authenticate(
+	ctx context.Context, id string, presented machine.PresentedCredential, now time.Time, minInterval time.Duration,
 ) (validity machinecred.Validity, done bool, err error) {
-	validity, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, validity machinecred.Validity) error {
-		done = validity == machinecred.Current && h.Credential.Proven
+	validity, err = s.preauthenticate(ctx, id, now, presented.Validity, func(h *Hot, validity machinecred.Validity) error {
+		done = validity == machinecred.Current && h.Credential.EverAccepted
 		return h.charge(machine.CostRead, validity, minInterval, now)
 	})
-	return validity, done || !accepted(validity), err
+	return validity, done || !isAccepted(validity), err
 }
 
-// Count adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
-// "left" reports whether they are excluded from the rotation. Count calls "left" only for machines that could
+// AddToTally adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
+// "left" reports whether they are excluded from the rotation. AddToTally calls "left" only for machines that could
 // delay the rotation.
-func Count(n *rotation.Tally, machines int, moved bool, u machine.Uses, left func() bool) {
-	n.All += machines
-	n.Uses += u.Count
+func AddToTally(n *rotation.Tally, machines int, moved bool, u machine.RetiringUses, left func() bool) {
+	n.Total += machines
+	n.RetiringUses += u.Count
 	excluded := (!moved || u.Count > 0) && left()
 	switch {
 	case moved:
 		n.Moved += machines
 	case excluded:
-		n.Left += machines
+		n.Excluded += machines
 	default:
 		n.Behind += machines
 	}
 
-	if !excluded && u.Last.After(n.Last) {
-		n.Last = u.Last
+	if !excluded && u.LastAt.After(n.LastUseAt) {
+		n.LastUseAt = u.LastAt
 	}
 }

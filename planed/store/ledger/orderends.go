@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// changeOrders applies a change to orders. If the change ends them, the caller must call requeue for their
+// changeOrders applies a change to orders. If the change ends them, the caller must call refreshQueueSummary for their
 // machines.
-func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order) []audit.Event) error {
+func (s *Core) changeOrders(t *tx, all []order.QueueEntry, change func(*order.Order) []audit.Event) error {
 	prefetchOrders(t, entryKeys(all))
 	for _, e := range all {
 		o, err := orderAt(t.Tx, SeqKey(e.Number))
@@ -31,17 +31,17 @@ func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order
 	return nil
 }
 
-// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended.
-func (s *Ledger) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
+// endMachineOrders ends a machine's unfinished orders that match the predicate, and returns how many it ended.
+func (s *Core) endMachineOrders(t *tx, machine string, is func(order.QueueEntry) bool, end func(*order.Order) []audit.Event) (int, error) {
 	queue, err := QueueOf(t.Tx, machine)
-	if queue = slices.DeleteFunc(queue, func(e order.Entry) bool { return !is(e) }); err != nil || len(queue) == 0 {
+	if queue = slices.DeleteFunc(queue, func(e order.QueueEntry) bool { return !is(e) }); err != nil || len(queue) == 0 {
 		return 0, err
 	}
-	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.requeue(t, machine))
+	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.refreshQueueSummary(t, machine))
 }
 
-// endAll is like endOpen for several machines.
-func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
+// endOrdersOfMachines is like endMachineOrders for several machines.
+func (s *Core) endOrdersOfMachines(t *tx, machines []string, is func(order.QueueEntry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
 	keys, err := prefetchQueues(t, machines)
 	if err != nil {
 		return 0, err
@@ -49,7 +49,7 @@ func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end
 
 	t.PrefetchKeys(Orders, keys)
 	for _, machine := range slices.Compact(slices.Clone(machines)) {
-		n, err := s.endOpen(t, machine, is, end)
+		n, err := s.endMachineOrders(t, machine, is, end)
 		if total += n; err != nil {
 			return total, err
 		}
@@ -58,9 +58,9 @@ func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end
 	return total, nil
 }
 
-// findOpen returns the machine of each unfinished order that matches the predicate.
-func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error) {
-	var page []order.Entry
+// machinesWithOpenOrders returns the machine of each unfinished order that matches the predicate.
+func machinesWithOpenOrders(t Reader, is func(order.QueueEntry) bool) (machines []string, err error) {
+	var page []order.QueueEntry
 	var pageMachines []string
 	sift := func() error {
 		err := attachExtras(t, page)
@@ -74,7 +74,7 @@ func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error
 	}
 
 	err = t.Scan(OpenOrders, Range{}, func(k, v []byte) error {
-		machine, e, err := DecodeOpen(k, v)
+		machine, e, err := DecodeOpenOrder(k, v)
 		if err != nil {
 			return err
 		}
@@ -91,30 +91,30 @@ func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error
 	return machines, err
 }
 
-// endLeftBehind cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
+// cancelLeftoverOrders cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
 // or removing the person.
-func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
-	machines, err := findOpen(t, waitingOf(c.Name))
+func (s *Core) cancelLeftoverOrders(t *tx, c store.PersonChange) (int, error) {
+	machines, err := machinesWithOpenOrders(t, waitingOrdersOf(c.Name))
 	if err != nil {
 		return 0, err
 	}
-	return s.endAll(t, machines, waitingOf(c.Name), lockedOut(c))
+	return s.endOrdersOfMachines(t, machines, waitingOrdersOf(c.Name), cancelForLockout(c))
 }
 
 // orderPage is how many orders a search reads ahead.
 const orderPage = 512
 
-// perGroup is the approximate number of orders or logs that one cleanup transaction handles.
-const perGroup = 200
+// cleanupGroupSize is the approximate number of orders or logs that one cleanup transaction handles.
+const cleanupGroupSize = 200
 
-// endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small
+// endMatchingOrders is like endMachineOrders for all machines. It searches in a read-only snapshot and writes in several small
 // transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
 // predicate.
-func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.Entry) bool,
+func (s *Core) endMatchingOrders(ctx context.Context, selects func(Reader) func(order.QueueEntry) bool,
 	end func(*order.Order) []audit.Event) (total int, err error) {
-	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, selects(t)) })
-	for group := range slices.Chunk(machines, perGroup) {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endAll(t, group, selects(t), end) })
+	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return machinesWithOpenOrders(t, selects(t)) })
+	for group := range slices.Chunk(machines, cleanupGroupSize) {
+		n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return s.endOrdersOfMachines(t, group, selects(t), end) })
 		if total += n; err != nil {
 			return total, err
 		}
@@ -122,47 +122,49 @@ func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.En
 	return total, err
 }
 
-// fixed adapts a predicate for endMany. Use it if the predicate does not depend on the store.
-func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
-	return func(Reader) func(order.Entry) bool { return is }
+// staticSelector adapts a predicate for endMatchingOrders. Use it if the predicate does not depend on the store.
+func staticSelector(is func(order.QueueEntry) bool) func(Reader) func(order.QueueEntry) bool {
+	return func(Reader) func(order.QueueEntry) bool { return is }
 }
 
 // CancelOrder implements store.Orders.
-func (s *Ledger) CancelOrder(ctx context.Context, machine, id, code string, by machine.By, now time.Time) (*order.Order, error) {
-	return doFor(ctx, s, func(t *tx) (*order.Order, error) {
-		by, err := t.caller(by)
+func (s *Core) CancelOrder(ctx context.Context, machine, id, code string, by machine.Requester, now time.Time) (*order.Order, error) {
+	return updateWithResult(ctx, s, func(t *tx) (*order.Order, error) {
+		by, err := t.verifyCaller(by)
 		if err != nil {
 			return nil, err
 		}
 
-		o, err := orderOf(t.Tx, machine, id)
+		o, err := orderByID(t.Tx, machine, id)
 		if err != nil {
 			return nil, err
 		}
-		if !o.Sees(by) {
+		if !o.VisibleTo(by) {
 			return nil, store.ErrNotFound
 		}
 
 		// Use the cache of a snapshot, because a refused cancel must not write.
-		if err := s.newBatchCache(t).recall([]*order.Order{o}, now); err != nil {
+		if err := s.newBatchCache(t).fillSilenceInputs([]*order.Order{o}, now); err != nil {
 			return nil, err
 		}
 
-		events, err := o.Cancel(by, code, o.Silent(now, s.backend.Epoch().Opened), now)
+		events, err := o.Cancel(by, code, o.IsSilent(now, s.backend.Epoch().OpenedAt), now)
 		if err != nil || len(events) == 0 {
 			return o, err
 		}
 
-		return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, machine))
+		return o, errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, machine))
 	})
 }
 
 // transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
 // keeps them for the new owner if ch.KeepOrders is true. The new owner sees all orders that remain.
-func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
+func (s *Core) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 	if !ch.KeepOrders {
-		_, err := s.endOpen(t, r.ID, func(e order.Entry) bool { return !e.Claimed },
-			func(o *order.Order) []audit.Event { return o.End(wire.OrderOwnerChanged, ch.By.Actor, ch.At) })
+		_, err := s.endMachineOrders(t, r.ID, func(e order.QueueEntry) bool { return !e.Claimed },
+			func(o *order.Order) []audit.Event {
+				return o.EndWithoutReport(wire.OrderOwnerChanged, ch.By.Actor, ch.At)
+			})
 		if err != nil {
 			return err
 		}
@@ -189,8 +191,8 @@ func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 	})
 }
 
-// revoked returns the code for cancelling an order whose token or key was removed, and otherwise "".
-func revoked(t Reader, submitter string, extra order.Extra) (string, error) {
+// revocationCode returns the code for cancelling an order whose token or key was removed, and otherwise "".
+func revocationCode(t Reader, submitter string, extra order.Extra) (string, error) {
 	if extra.Token != "" && t.Get(Tokens, []byte(extra.Token)) == nil {
 		return wire.OrderTokenRemoved, nil
 	}
@@ -198,30 +200,30 @@ func revoked(t Reader, submitter string, extra order.Extra) (string, error) {
 		return "", nil
 	}
 	key, _, err := get[keyRecord](t, Keys, extra.Key)
-	if err != nil || key.Person == extra.Person(submitter) {
+	if err != nil || key.Person == extra.EffectivePerson(submitter) {
 		return "", err
 	}
 	return wire.OrderKeyRemoved, nil
 }
 
-// endRevoked cancels the waiting orders whose token or key was removed, and returns how many it cancelled. An empty
+// cancelRevokedOrders cancels the waiting orders whose token or key was removed, and returns how many it cancelled. An empty
 // submitter selects all persons. It ignores errors, because ClaimOrder hands out no such order.
-func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now time.Time) int {
-	selects := func(t Reader) func(order.Entry) bool {
-		return func(e order.Entry) bool {
-			if e.Claimed || (submitter != "" && e.Extra.Person(e.Submitter) != submitter) {
+func (s *Core) cancelRevokedOrders(ctx context.Context, submitter, actor string, now time.Time) int {
+	selects := func(t Reader) func(order.QueueEntry) bool {
+		return func(e order.QueueEntry) bool {
+			if e.Claimed || (submitter != "" && e.Extra.EffectivePerson(e.Submitter) != submitter) {
 				return false
 			}
-			code, _ := revoked(t, e.Submitter, e.Extra)
+			code, _ := revocationCode(t, e.Submitter, e.Extra)
 			return code != ""
 		}
 	}
 
-	n, _ := s.endMany(ctx, selects, func(o *order.Order) []audit.Event {
+	n, _ := s.endMatchingOrders(ctx, selects, func(o *order.Order) []audit.Event {
 		if o.Extra.Token != "" {
-			return o.End(wire.OrderTokenRemoved, actor, now)
+			return o.EndWithoutReport(wire.OrderTokenRemoved, actor, now)
 		}
-		return o.End(wire.OrderKeyRemoved, actor, now)
+		return o.EndWithoutReport(wire.OrderKeyRemoved, actor, now)
 	})
 
 	return n

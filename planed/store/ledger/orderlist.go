@@ -16,16 +16,16 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// orderScan limits how many orders a listing reads per transaction, because bbolt cannot reuse pages while a
+// orderScanLimit limits how many orders a listing reads per transaction, because bbolt cannot reuse pages while a
 // read transaction is open.
-const orderScan = 4096
+const orderScanLimit = 4096
 
-// orderSearch is one call of Ledger.Orders.
+// orderSearch is one call of Core.Orders.
 type orderSearch struct {
 	store.OrderFilter
-	by    machine.By
-	found []*order.Order
-	next  uint64 // the search goes on below this number; 0 at the beginning and at the end
+	by     machine.Requester
+	found  []*order.Order
+	cursor uint64 // the search goes on below this number; 0 at the beginning and at the end
 
 	suspects []uint64 // set if usesSuspects is true
 }
@@ -34,7 +34,7 @@ type orderSearch struct {
 func (q *orderSearch) usesSuspects() bool { return q.Failed && q.Machine == "" && q.Batch == "" }
 
 // Orders implements store.Orders.
-func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
+func (s *Core) Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, err error) {
 	all, next, stale, err := s.findOrders(ctx, f, by)
 	if err != nil || !s.catchUpAll(ctx, stale, f.Now) {
 		return all, next, err
@@ -44,10 +44,10 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 }
 
 // findOrders also returns the batches that need catchUp.
-func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, stale []uint64, err error) {
+func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, stale []uint64, err error) {
 	f.Failed = f.Failed || f.Unresolved
-	f.OrLacksFiles = f.OrLacksFiles || f.Unresolved
-	q := &orderSearch{OrderFilter: f, by: by, next: f.Before}
+	f.IncludeMissingFiles = f.IncludeMissingFiles || f.Unresolved
+	q := &orderSearch{OrderFilter: f, by: by, cursor: f.Before}
 	if q.usesSuspects() {
 		isFirstPage := f.Before == 0
 		if q.suspects, err = s.suspects.current(ctx, s.backend, isFirstPage); err != nil {
@@ -55,19 +55,19 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 		}
 	}
 
-	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
+	for more := true; more; more = q.cursor != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
 			return nil, 0, nil, err
 		}
 
 		err := s.backend.View(ctx, func(t Reader) error {
-			page, err := q.step(t)
+			page, err := q.nextPage(t)
 			if err != nil {
 				return err
 			}
 			b := s.newBatchCache(t)
-			err = b.describe(page, f.Now)
-			stale = append(stale, b.stale()...)
+			err = b.fillViewFields(page, f.Now)
+			stale = append(stale, b.staleBatches()...)
 			return err
 		})
 		if err != nil {
@@ -75,23 +75,23 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 		}
 	}
 
-	return q.found, q.next, stale, nil
+	return q.found, q.cursor, stale, nil
 }
 
-// step searches a limited number of records, and returns the orders that it has added to q.found.
-func (q *orderSearch) step(t Reader) (page []*order.Order, err error) {
-	if q.by, err = joined(t, q.by); err != nil {
+// nextPage searches a limited number of records, and returns the orders that it has added to q.found.
+func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
+	if q.by, err = withJoinTime(t, q.by); err != nil {
 		return nil, err
 	}
 	if page, err = q.candidates(t); err != nil {
 		return nil, err
 	}
-	if page, err = q.sift(t, page); err != nil {
+	if page, err = q.filterCandidates(t, page); err != nil {
 		return nil, err
 	}
 
 	if remaining := q.Limit - len(q.found); len(page) > remaining {
-		q.next = page[remaining].Number + 1
+		q.cursor = page[remaining].Number + 1
 		page = page[:remaining]
 	}
 
@@ -105,12 +105,12 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 	enough := max(q.Limit-len(q.found), minCandidates)
 	read := 0
 	err = q.olderOrders(t, func(k, v []byte) error {
-		if len(page) == enough || read == orderScan {
-			return errEnough
+		if len(page) == enough || read == orderScanLimit {
+			return errStopScan
 		}
 
 		read++
-		q.next = binary.BigEndian.Uint64(k)
+		q.cursor = binary.BigEndian.Uint64(k)
 
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
@@ -129,8 +129,8 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 		}
 
 		if o.SubmittedAt.Before(q.Since) {
-			q.next = 0
-			return errEnough
+			q.cursor = 0
+			return errStopScan
 		}
 
 		if q.matches(o) {
@@ -139,11 +139,11 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopScan) {
 		return page, nil
 	}
 
-	q.next = 0
+	q.cursor = 0
 	return page, err
 }
 
@@ -152,20 +152,20 @@ func isPlainSuccess(record []byte) bool {
 	return bytes.Contains(record, []byte(`"exit":0`)) && !bytes.Contains(record, []byte(`"lacks_files"`))
 }
 
-// minCandidates keeps the steps of a search large even if its page is nearly full, because sift may drop most
+// minCandidates keeps the steps of a search large even if its page is nearly full, because filterCandidates may drop most
 // candidates.
 const minCandidates = 64
 
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
-	failed := o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles) || (q.Unresolved && o.Voided())
-	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
+	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFiles) || (q.Unresolved && o.IsVoided())
+	return allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now)) &&
 		(!q.Failed || failed) &&
 		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
 }
 
-// sift attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
-func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, err error) {
+// filterCandidates attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
+func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*order.Order, err error) {
 	var keys, retried [][]byte
 	for _, o := range page {
 		keys = append(keys, SeqKey(o.Number))
@@ -197,27 +197,27 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
 		isStartedRelay := o.Extra.Relay && !o.StartedAt.IsZero()
-		if named && o.Sees(q.by) && (!q.Relays || isStartedRelay) {
+		if named && o.VisibleTo(q.by) && (!q.Relays || isStartedRelay) {
 			kept = append(kept, o)
 		}
 	}
 
 	if q.Unresolved {
-		return unresolved(t, kept, q.Now)
+		return filterUnresolved(t, kept, q.Now)
 	}
 
 	return kept, nil
 }
 
-// olderOrders calls f for the records below q.next that can match the filter, newest first. The value is nil if an index
+// olderOrders calls f for the records below q.cursor that can match the filter, newest first. The value is nil if an index
 // names an order that was deleted.
 func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) error {
-	before := cmp.Or(q.next, math.MaxUint64)
+	before := cmp.Or(q.cursor, math.MaxUint64)
 	if q.Machine == "" && q.Batch == "" && !q.usesSuspects() {
 		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
 	}
 
-	numbers, err := q.indexed(t)
+	numbers, err := q.indexedNumbers(t)
 	if err != nil {
 		return err
 	}
@@ -238,8 +238,8 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 	return nil
 }
 
-// indexed returns the numbers of the orders of the filter's batch or machine, or of the suspects.
-func (q *orderSearch) indexed(t Reader) ([]uint64, error) {
+// indexedNumbers returns the numbers of the orders of the filter's batch or machine, or of the suspects.
+func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
 	switch {
 	case q.usesSuspects():
 		return slices.Clone(q.suspects), nil
@@ -280,6 +280,6 @@ func machinesOf(orders []*order.Order) (ids []string) {
 }
 
 // MachinesByID implements store.Orders.
-func (s *Ledger) MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error) {
+func (s *Core) MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error) {
 	return view(ctx, s, func(t Reader) (map[string]*machine.Row, error) { return t.Machines(ids) })
 }

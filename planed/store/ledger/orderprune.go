@@ -16,19 +16,19 @@ import (
 
 // pruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
 // batches that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
-func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
-	s.endMany(ctx, fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
+func (s *Core) pruneOrders(ctx context.Context, now time.Time) {
+	s.endMatchingOrders(ctx, staticSelector(func(e order.QueueEntry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	s.endMany(ctx, waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
-	s.endRevoked(ctx, "", "plane", now)
+	s.endMatchingOrders(ctx, waitingOrdersOfLocked, func(o *order.Order) []audit.Event { return o.EndWithoutReport(wire.OrderPersonLocked, "plane", now) })
+	s.cancelRevokedOrders(ctx, "", "plane", now)
 	s.catchUpOpenBatches(ctx, now)
-	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
+	s.removeInGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
 	s.dropOrphanedExtras(ctx, now)
-	s.inGroups(ctx, func(t *tx) (int, error) { return t.dropExpiredFastPolls(now) })
+	s.removeInGroups(ctx, func(t *tx) (int, error) { return t.dropExpiredFastPolls(now) })
 }
 
 // catchUpOpenBatches calls catchUp for each batch that has no result.
-func (s *Ledger) catchUpOpenBatches(ctx context.Context, now time.Time) {
+func (s *Core) catchUpOpenBatches(ctx context.Context, now time.Time) {
 	open, _ := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
 		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
 			if !bytes.Contains(v, []byte(`"result":`)) {
@@ -43,10 +43,10 @@ func (s *Ledger) catchUpOpenBatches(ctx context.Context, now time.Time) {
 
 // dropOrphanedExtras deletes the extra fields of the orders whose records are gone, and takes these orders out of their batches. It is
 // separate from dropOrders because a planed without batches deletes records, too.
-func (s *Ledger) dropOrphanedExtras(ctx context.Context, now time.Time) {
+func (s *Core) dropOrphanedExtras(ctx context.Context, now time.Time) {
 	orphans, _ := view(ctx, s, func(t Reader) ([]uint64, error) { return orphanedExtras(t, now) })
-	for group := range slices.Chunk(orphans, perGroup) {
-		s.do(ctx, func(t *tx) error {
+	for group := range slices.Chunk(orphans, cleanupGroupSize) {
+		s.update(ctx, func(t *tx) error {
 			t.PrefetchKeys(OrderExtras, numberKeys(group))
 			for _, number := range group {
 				if err := s.dropOrphan(t, number); err != nil {
@@ -61,13 +61,13 @@ func (s *Ledger) dropOrphanedExtras(ctx context.Context, now time.Time) {
 func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 	var old []uint64
 	err = each(t, OrderExtras, func(k string, extra order.Extra) error {
-		if age := now.Sub(extra.NamedAt); age >= 0 && age < order.KeptFor { // as in dropOrders
-			return errEnough
+		if age := now.Sub(extra.NamedAt); age >= 0 && age < order.Retention { // as in dropOrders
+			return errStopScan
 		}
 		old = append(old, binary.BigEndian.Uint64([]byte(k)))
 		return nil
 	})
-	if err != nil && !errors.Is(err, errEnough) {
+	if err != nil && !errors.Is(err, errStopScan) {
 		return nil, err
 	}
 
@@ -83,7 +83,7 @@ func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 	return orphans, nil
 }
 
-func (s *Ledger) dropOrphan(t *tx, number uint64) error {
+func (s *Core) dropOrphan(t *tx, number uint64) error {
 	extra, err := extraAt(t, number)
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	t.Delete(OrderStops, openKey(extra.Machine, number))
 	t.Delete(Recalls, openKey(extra.Machine, number))
 
-	b, err := s.batchCacheOf(t).batch(extra.BatchNumber)
+	b, err := s.batchCacheOf(t).byNumber(extra.BatchNumber)
 	if b == nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 		t.Delete(BatchOrders, key)
 	}
 
-	b.Forget(number, extra, current)
+	b.RemoveOrder(number, extra, current)
 	t.cache.changed[b.Number] = true
 	return nil
 }
@@ -115,15 +115,15 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 func (t *tx) dropExpiredFastPolls(now time.Time) (int, error) {
 	var over [][]byte
 	err := t.Scan(FastPolls, Range{}, func(k, v []byte) error {
-		if len(over) == perGroup {
-			return errEnough
+		if len(over) == cleanupGroupSize {
+			return errStopScan
 		}
 		if fastPollInterval(k, v, now) == order.IdlePollInterval {
 			over = append(over, bytes.Clone(k))
 		}
 		return nil
 	})
-	if err != nil && !errors.Is(err, errEnough) {
+	if err != nil && !errors.Is(err, errStopScan) {
 		return 0, err
 	}
 
@@ -134,26 +134,26 @@ func (t *tx) dropExpiredFastPolls(now time.Time) (int, error) {
 	return len(over), nil
 }
 
-// waitingOfLocked selects the waiting orders whose submitter is locked.
-func waitingOfLocked(t Reader) func(order.Entry) bool {
+// waitingOrdersOfLocked selects the waiting orders whose submitter is locked.
+func waitingOrdersOfLocked(t Reader) func(order.QueueEntry) bool {
 	locked := map[string]bool{}
 	each(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
-		locked[name] = r.locked()
+		locked[name] = r.isLocked()
 		return nil
 	})
-	return func(e order.Entry) bool { return !e.Claimed && locked[e.Extra.Person(e.Submitter)] }
+	return func(e order.QueueEntry) bool { return !e.Claimed && locked[e.Extra.EffectivePerson(e.Submitter)] }
 }
 
 // VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
 // the backup. It returns how many it ended.
-func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
-	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
-		func(o *order.Order) []audit.Event { return o.Void(actor, now) })
+func (s *Core) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
+	return s.endMatchingOrders(ctx, staticSelector(func(order.QueueEntry) bool { return true }),
+		func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 }
 
 // dropOrders deletes the records of orders that ended long ago. It keeps those that have published the latest version of a
 // release, because it is possible that no member has seen their signed results yet.
-func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
+func (s *Core) dropOrders(t *tx, now time.Time) (int, error) {
 	kept, err := latestOrders(t)
 	if err != nil {
 		return 0, err
@@ -172,16 +172,16 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 
 		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
 		// stop at a negative age, which only means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); (age >= 0 && age < order.KeptFor) || len(old) == perGroup {
-			return errEnough
+		if age := now.Sub(o.SubmittedAt); (age >= 0 && age < order.Retention) || len(old) == cleanupGroupSize {
+			return errStopScan
 		}
-		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {
+		if o.Ended() && now.Sub(o.EndedAt) >= order.Retention {
 			old = append(old, o)
 		}
 
 		return nil
 	})
-	if err != nil && !errors.Is(err, errEnough) {
+	if err != nil && !errors.Is(err, errStopScan) {
 		return 0, err
 	}
 

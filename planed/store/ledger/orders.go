@@ -15,14 +15,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Queued summarizes a machine's order queue, so that the store can answer a check-in without reading the queue.
-type Queued struct {
+// QueueSummary summarizes a machine's order queue, so that the store can answer a check-in without reading the queue.
+type QueueSummary struct {
 	Waiting, Claimed uint16
-	Announce         bool // see order.Waiting
+	Announce         bool // see order.MayNeedAnnouncement
 }
 
-// QueuedOf summarizes a machine's queue.
-func QueuedOf(queue []order.Entry) (q Queued) {
+// SummarizeQueue summarizes a machine's queue.
+func SummarizeQueue(queue []order.QueueEntry) (q QueueSummary) {
 	for _, e := range queue {
 		switch {
 		case !e.Claimed:
@@ -31,7 +31,7 @@ func QueuedOf(queue []order.Entry) (q Queued) {
 			q.Claimed++
 		}
 	}
-	q.Announce = order.Waiting(queue)
+	q.Announce = order.MayNeedAnnouncement(queue)
 	return q
 }
 
@@ -113,8 +113,8 @@ func prefetchTargets(t Reader, index Table, keys [][]byte) {
 	prefetchOrders(t, numbers)
 }
 
-// orderOf returns the order with this ID, or ErrNotFound.
-func orderOf(t Reader, machine, id string) (*order.Order, error) {
+// orderByID returns the order with this ID, or ErrNotFound.
+func orderByID(t Reader, machine, id string) (*order.Order, error) {
 	number := t.Get(OrderIDs, orderKey(machine, id))
 	if !wire.IsMachineID(machine) || number == nil {
 		return nil, store.ErrNotFound
@@ -122,11 +122,11 @@ func orderOf(t Reader, machine, id string) (*order.Order, error) {
 	return orderAt(t, number)
 }
 
-// EachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
+// EachOpenOrder calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
 // the orders of all machines. The entries lack their extra fields.
-func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) error) error {
+func EachOpenOrder(t Reader, machine string, f func(machine string, e order.QueueEntry) error) error {
 	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
-		machine, e, err := DecodeOpen(k, v)
+		machine, e, err := DecodeOpenOrder(k, v)
 		if err != nil {
 			return err
 		}
@@ -134,8 +134,8 @@ func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) er
 	})
 }
 
-// attachExtras completes entries that EachOpen has read.
-func attachExtras(t Reader, entries []order.Entry) error {
+// attachExtras completes entries that EachOpenOrder has read.
+func attachExtras(t Reader, entries []order.QueueEntry) error {
 	t.PrefetchKeys(OrderExtras, entryKeys(entries))
 	for i := range entries {
 		extra, err := extraAt(t, entries[i].Number)
@@ -147,7 +147,7 @@ func attachExtras(t Reader, entries []order.Entry) error {
 	return nil
 }
 
-func entryKeys(entries []order.Entry) [][]byte {
+func entryKeys(entries []order.QueueEntry) [][]byte {
 	keys := make([][]byte, len(entries))
 	for i := range entries {
 		keys[i] = SeqKey(entries[i].Number)
@@ -156,8 +156,8 @@ func entryKeys(entries []order.Entry) [][]byte {
 }
 
 // QueueOf returns the unfinished orders of a machine with their extra fields, the oldest first.
-func QueueOf(t Reader, machine string) (queue []order.Entry, err error) {
-	err = EachOpen(t, machine, func(_ string, e order.Entry) error {
+func QueueOf(t Reader, machine string) (queue []order.QueueEntry, err error) {
+	err = EachOpenOrder(t, machine, func(_ string, e order.QueueEntry) error {
 		queue = append(queue, e)
 		return nil
 	})
@@ -178,7 +178,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 	t.PrefetchPrefixes(OpenOrders, prefixes)
 	t.PrefetchPrefixes(Recalls, prefixes)
 	for _, id := range machines {
-		err := EachOpen(t, id, func(_ string, e order.Entry) error {
+		err := EachOpenOrder(t, id, func(_ string, e order.QueueEntry) error {
 			keys = append(keys, SeqKey(e.Number))
 			return nil
 		})
@@ -191,21 +191,21 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// requeue updates the summary of a machine's queue. Call it after the last change to that queue.
-func (s *Ledger) requeue(t *tx, machine string) error {
+// refreshQueueSummary updates the summary of a machine's queue. Call it after the last change to that queue.
+func (s *Core) refreshQueueSummary(t *tx, machine string) error {
 	queue, err := QueueOf(t.Tx, machine)
 	if err != nil {
 		return err
 	}
-	queued, err := Summarize(t.Tx, machine, queue)
-	t.Requeue(machine, queued)
+	queued, err := SummarizeWithRecalls(t.Tx, machine, queue)
+	t.SetQueueSummary(machine, queued)
 	return err
 }
 
-// Summarize is like QueuedOf, but also announces the questions about a machine's former orders.
-func Summarize(t Reader, machine string, queue []order.Entry) (Queued, error) {
-	queued := QueuedOf(queue)
-	asked, err := recalled(t, machine)
+// SummarizeWithRecalls is like SummarizeQueue, but also announces the questions about a machine's former orders.
+func SummarizeWithRecalls(t Reader, machine string, queue []order.QueueEntry) (QueueSummary, error) {
+	queued := SummarizeQueue(queue)
+	asked, err := pendingRecalls(t, machine)
 	queued.Announce = queued.Announce || len(asked) > 0
 	return queued, err
 }
@@ -220,7 +220,7 @@ func sealedTable(o *order.Order) Table {
 
 // putRecords writes an order and its extra fields, and nothing that is derived from them.
 func (t *tx) putRecords(o *order.Order) {
-	stored := o.Stored()
+	stored := o.ForStorage()
 	t.Put(Orders, SeqKey(o.Number), mustJSON(stored))
 	t.putExtra(o.Number, stored.Extra)
 }
@@ -231,8 +231,8 @@ func (t *tx) putExtra(number uint64, extra order.Extra) {
 
 // putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
 // If the order has ended, putOrder deletes the encrypted text.
-func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
-	ofBatch, err := s.batchCacheOf(t).note(o)
+func (s *Core) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
+	ofBatch, err := s.batchCacheOf(t).recordOrderChange(o)
 	if err != nil {
 		return err
 	}
@@ -242,43 +242,43 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 	was := t.Get(OpenOrders, open) != nil
 	switch {
 	case !o.Ended():
-		entry, _ := o.Entry().MarshalBinary() // never fails
+		entry, _ := o.QueueEntry().MarshalBinary() // never fails
 		t.Put(OpenOrders, open, entry)
 		if !was {
-			t.Hold(o.Submitter, o.Size)
+			t.AdjustUsage(o.Submitter, o.Size)
 		}
 		return t.Append(slices.Concat(events, ofBatch)...)
 	case was:
 		t.Delete(OpenOrders, open)
-		t.Hold(o.Submitter, -o.Size)
+		t.AdjustUsage(o.Submitter, -o.Size)
 	}
 
 	t.Delete(sealedTable(o), SeqKey(o.Number))
 	if o.Code == wire.OrderReplaced {
 		t.unlistVersion(o.Number, o.Extra)
 	}
-	if was && (o.MayHaveRun() || needsWitness(o)) {
+	if was && (o.MayHaveRun() || needsRecallRecord(o)) {
 		t.Put(Recalls, open, []byte(o.ID))
 	}
 	if o.Extra.Stop == wire.StopSent {
 		t.Delete(OrderStops, open)
 	}
 
-	t.Renew(o.Number, time.Time{})
+	t.SetRenewedAt(o.Number, time.Time{})
 	return t.Append(slices.Concat(events, ofBatch)...)
 }
 
-// joined returns the caller with By.Joined filled in.
-func joined(t Reader, by machine.By) (machine.By, error) {
+// withJoinTime returns the caller with By.CreatedAt filled in.
+func withJoinTime(t Reader, by machine.Requester) (machine.Requester, error) {
 	p, _, err := get[personRecord](t, Persons, by.Person)
-	by.Joined = p.CreatedAt
+	by.CreatedAt = p.CreatedAt
 	return by, err
 }
 
-// caller checks that the caller's session or token is still valid, and fills in By.Joined.
-func (t *tx) caller(by machine.By) (machine.By, error) {
-	if err := t.live(by.Session); err != nil {
+// verifyCaller checks that the caller's session or token is still valid, and fills in By.CreatedAt.
+func (t *tx) verifyCaller(by machine.Requester) (machine.Requester, error) {
+	if err := t.checkSessionValid(by.Session); err != nil {
 		return by, err
 	}
-	return joined(t, by)
+	return withJoinTime(t, by)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // OverdueOrders implements store.Orders.
-func (s *Ledger) OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error {
+func (s *Core) OverdueOrders(ctx context.Context, sel store.Selection, by machine.Requester, f func(*order.Order, *machine.Row)) error {
 	machines, err := view(ctx, s, queuedMachines)
 	if err != nil {
 		return err
@@ -27,7 +27,7 @@ func (s *Ledger) OverdueOrders(ctx context.Context, sel store.Selection, by mach
 				return err
 			}
 			epoch := s.backend.Epoch()
-			maps.DeleteFunc(rows, func(_ string, r *machine.Row) bool { return !sel.Selects(r, epoch) })
+			maps.DeleteFunc(rows, func(_ string, r *machine.Row) bool { return !sel.Matches(r, epoch) })
 			overdue, err = s.overdueOn(t, slices.Collect(maps.Keys(rows)), by, sel.Now)
 			return err
 		})
@@ -45,24 +45,24 @@ func (s *Ledger) OverdueOrders(ctx context.Context, sel store.Selection, by mach
 
 // queuedMachines returns up to store.MaxOverdue machines that have unfinished orders.
 func queuedMachines(t Reader) (machines []string, err error) {
-	err = EachOpen(t, "", func(id string, _ order.Entry) error {
+	err = EachOpenOrder(t, "", func(id string, _ order.QueueEntry) error {
 		if len(machines) == store.MaxOverdue {
-			return errEnough
+			return errStopScan
 		}
 		if len(machines) == 0 || machines[len(machines)-1] != id {
 			machines = append(machines, id)
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopScan) {
 		err = nil
 	}
 
 	return machines, err
 }
 
-func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.Time) (overdue []*order.Order, err error) {
-	if by, err = joined(t, by); err != nil {
+func (s *Core) overdueOn(t Reader, machines []string, by machine.Requester, now time.Time) (overdue []*order.Order, err error) {
+	if by, err = withJoinTime(t, by); err != nil {
 		return nil, err
 	}
 
@@ -77,10 +77,10 @@ func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.
 		if err != nil {
 			return nil, err
 		}
-		if o.Overdue(now) && o.Sees(by) {
+		if o.IsOverdue(now) && o.VisibleTo(by) {
 			overdue = append(overdue, o)
 		}
 	}
 
-	return overdue, s.newBatchCache(t).describe(overdue, now)
+	return overdue, s.newBatchCache(t).fillViewFields(overdue, now)
 }

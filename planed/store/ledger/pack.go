@@ -23,18 +23,18 @@ const SummaryInterval = minSummary
 
 func (h *Hot) summaryFields() [26]any {
 	c, k := &h.Credential, &h.Credential.Keys
-	return [...]any{&c.Generation, &c.Current, &c.Next, &c.Superseded[0], &c.Superseded[1], &c.Proven, &c.Deleted,
-		&k.Mtls, (*uint8)(&k.Toward), &k.Key, &k.Next, &k.Past, &h.body, (*secret.Digest)(&h.instance),
-		&h.logs, &h.Rotate, &h.probe, &h.Staged, &h.Until, &h.gate, &h.url, &h.trust, &h.logLines, &h.said, &h.two,
+	return [...]any{&c.Generation, &c.Current, &c.Next, &c.Superseded[0], &c.Superseded[1], &c.EverAccepted, &c.Deleted,
+		&k.Enabled, (*uint8)(&k.RequestedKind), &k.Current, &k.Next, &k.Previous, &h.bodyDigest, (*secret.Digest)(&h.instance),
+		&h.logsRequestedAt, &h.RotateRequestedAt, &h.probeRequestedAt, &h.StagedAt, &h.CertExpiresAt, &h.gateVersion, &h.urlVersion, &h.trustVersion, &h.logLines, &h.hasReportedState, &h.cloneSuspected,
 		(*uint8)(&h.interval)}
 }
 
 func (h *Hot) pulseFields() [15]any {
-	l, s := h.clones.Fields(), h.Sequence.Fields()
-	return [...]any{&h.behind, &h.barred, h.rateLimiter.Field(), h.uploadLimiter.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+	l, s := h.clones.FieldPointers(), h.Sequence.FieldPointers()
+	return [...]any{&h.oldSecretSeenAt, &h.barredSecretSeenAt, h.rateLimiter.FieldPointer(), h.uploadLimiter.FieldPointer(), &h.cloneSuspected, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
-// Summary encodes the fields that Warm sets.
+// Summary encodes the fields that UpdateFromRow sets.
 func (h *Hot) Summary() []byte {
 	fields := h.summaryFields()
 	summary := pack(make([]byte, 0, 352), fields[:])
@@ -59,11 +59,11 @@ func (h *Hot) Unpack(summary, pulse []byte) error {
 
 	*h = Hot{Orders: h.Orders}
 	unpack(pulse, p[:])
-	suspected := h.two
+	suspected := h.cloneSuspected
 	unpack(summary, s[:])
 
-	// As in Warm, reset the clone detection (machine.CloneDetector) when the machine is no longer a suspected clone.
-	if suspected && !h.two {
+	// As in UpdateFromRow, reset the clone detection (machine.CloneDetector) when the machine is no longer a suspected clone.
+	if suspected && !h.cloneSuspected {
 		h.clones = machine.CloneDetector{}
 	}
 

@@ -10,7 +10,7 @@ import (
 // field that is not packed.
 func FuzzPackedHotKeepsEveryField(f *testing.F) {
 	full := Hot{interval: 1} // a summary omits the interval 0
-	const twice = 1          // the size of Hot.two, which is in both the summary and the pulse
+	const twice = 1          // the size of Hot.cloneSuspected, which is in both the summary and the pulse
 	if got, want := len(full.Summary())+len(full.Pulse()), binary.Size(full)-binary.Size(full.Orders)+twice; got != want {
 		f.Fatalf("%d bytes are packed, want %d", got, want)
 	}

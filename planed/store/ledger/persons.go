@@ -16,23 +16,23 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// receives checks whether the named person can be given a machine. It returns an error if the person does not exist
+// checkCanOwnMachine checks whether the named person can be given a machine. It returns an error if the person does not exist
 // or is locked.
-func (t *tx) receives(name string) error {
+func (t *tx) checkCanOwnMachine(name string) error {
 	p, ok, err := get[personRecord](t.Tx, Persons, name)
 	switch {
 	case err != nil:
 		return err
 	case !ok:
 		return store.ErrNoPerson
-	case p.locked():
+	case p.isLocked():
 		return store.ErrLocked
 	}
 	return nil
 }
 
 // Persons lists persons and invitations.
-func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.PersonInfo, waiting []store.Invited, err error) {
+func (s *Core) Persons(ctx context.Context, now time.Time) (all []store.PersonInfo, waiting []store.PendingInvitation, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		at := map[string]int{}
 		err := each(t, Persons, func(k string, r personRecord) error {
@@ -89,7 +89,7 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 
 		return each(t, Invitations, func(_ string, r invitationRecord) error {
 			if now.Before(r.ExpiresAt) {
-				waiting = append(waiting, store.Invited{Person: r.Person, Role: r.Role, By: r.By, ExpiresAt: r.ExpiresAt})
+				waiting = append(waiting, store.PendingInvitation{Person: r.Person, Role: r.Role, By: r.By, ExpiresAt: r.ExpiresAt})
 			}
 			return nil
 		})
@@ -99,13 +99,13 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		slices.Sort(all[i].Tokens)
 	}
 
-	slices.SortFunc(waiting, func(a, b store.Invited) int { return strings.Compare(a.Person, b.Person) })
+	slices.SortFunc(waiting, func(a, b store.PendingInvitation) int { return strings.Compare(a.Person, b.Person) })
 	return all, waiting, err
 }
 
 // ChangePerson applies a change to a person.
-func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.PersonChanged, error) {
-	out, err := doFor(ctx, s, func(t *tx) (out store.PersonChanged, err error) {
+func (s *Core) ChangePerson(ctx context.Context, c store.PersonChange) (store.PersonChangeResult, error) {
+	out, err := updateWithResult(ctx, s, func(t *tx) (out store.PersonChangeResult, err error) {
 		err = s.changePerson(t, c, &out)
 		return out, err
 	})
@@ -113,43 +113,45 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
-		out.Orders, _ = s.endMany(ctx, fixed(waitingOf(c.Name)), lockedOut(c))
+		out.Orders, _ = s.endMatchingOrders(ctx, staticSelector(waitingOrdersOf(c.Name)), cancelForLockout(c))
 	}
 	if err == nil && (c.RemoveKey != "" || len(out.Keys)+len(out.Tokens) > 0) {
-		out.Orders += s.endRevoked(ctx, c.Name, c.By.Actor, c.At)
+		out.Orders += s.cancelRevokedOrders(ctx, c.Name, c.By.Actor, c.At)
 	}
 
 	return out, err
 }
 
-// waitingOf selects the waiting orders of a person.
-func waitingOf(person string) func(order.Entry) bool {
-	return func(e order.Entry) bool { return e.Extra.Person(e.Submitter) == person && !e.Claimed }
+// waitingOrdersOf selects the waiting orders of a person.
+func waitingOrdersOf(person string) func(order.QueueEntry) bool {
+	return func(e order.QueueEntry) bool { return e.Extra.EffectivePerson(e.Submitter) == person && !e.Claimed }
 }
 
-// lockedOut returns a function that cancels an order because its submitter was locked or removed.
-func lockedOut(c store.PersonChange) func(*order.Order) []audit.Event {
-	return func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, c.By.Actor, c.At) }
+// cancelForLockout returns a function that cancels an order because its submitter was locked or removed.
+func cancelForLockout(c store.PersonChange) func(*order.Order) []audit.Event {
+	return func(o *order.Order) []audit.Event {
+		return o.EndWithoutReport(wire.OrderPersonLocked, c.By.Actor, c.At)
+	}
 }
 
-// notYours is machine.ErrNotYours for something that is no machine.
-type notYours string
+// notYoursError is machine.ErrNotYours for something that is no machine.
+type notYoursError string
 
-func (e notYours) Error() string { return string(e) }
+func (e notYoursError) Error() string { return string(e) }
 
-func (notYours) Unwrap() error { return machine.ErrNotYours }
+func (notYoursError) Unwrap() error { return machine.ErrNotYours }
 
-func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
-	if err := t.live(c.By.Session); err != nil {
+func (s *Core) changePerson(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
+	if err := t.checkSessionValid(c.By.Session); err != nil {
 		return err
 	}
 
 	own := c.By.Person == c.Name && (c.AddKey != nil || c.RemoveKey != "")
-	if !c.By.Owner && !own {
-		return notYours("only an owner can change another user")
+	if !c.By.IsOwner && !own {
+		return notYoursError("only an owner can change another user")
 	}
 
-	if err := t.vouchedFor(c); err != nil {
+	if err := t.checkVouchedChange(c); err != nil {
 		return err
 	}
 
@@ -170,9 +172,9 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 
 	switch {
 	case c.Lock:
-		return s.lock(t, c, p, out)
+		return s.lockPerson(t, c, p, out)
 	case c.Unlock:
-		err := s.unlock(t, c, p, out)
+		err := s.unlockPerson(t, c, p, out)
 		out.Distrusted = out.Keys
 		return err
 	case c.Remove:
@@ -197,8 +199,8 @@ func (c *change) event(action string, detail map[string]string) audit.Event {
 // change wraps store.PersonChange to add a method for building audit events.
 type change store.PersonChange
 
-// guarded returns store.ErrLastOwner if removing the given person or keys would leave no owner able to log in.
-func (t *tx) guarded(without string, keys ...string) error {
+// checkOwnerRemains returns store.ErrLastOwner if removing the given person or keys would leave no owner able to log in.
+func (t *tx) checkOwnerRemains(without string, keys ...string) error {
 	keyed := map[string]bool{}
 	err := each(t.Tx, Keys, func(k string, r keyRecord) error {
 		if !slices.Contains(keys, k) {
@@ -212,7 +214,7 @@ func (t *tx) guarded(without string, keys ...string) error {
 
 	left := false
 	err = each(t.Tx, Persons, func(k string, r personRecord) error {
-		isActiveOwner := r.Role == wire.RoleOwner && !r.locked() && keyed[k]
+		isActiveOwner := r.Role == wire.RoleOwner && !r.isLocked() && keyed[k]
 		left = left || (k != without && isActiveOwner)
 		return nil
 	})
@@ -223,20 +225,20 @@ func (t *tx) guarded(without string, keys ...string) error {
 	return err
 }
 
-func (s *Ledger) lock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
-	if p.locked() { // machines may still trust the keys, and a repeated lock must name them too
+func (s *Core) lockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
+	if p.isLocked() { // machines may still trust the keys, and a repeated lock must name them too
 		keys, err := keysOf(t.Tx, c.Name)
 		out.Distrusted = fingerprints(keys)
 		return err
 	}
-	if err := t.guarded(c.Name); err != nil {
+	if err := t.checkOwnerRemains(c.Name); err != nil {
 		return err
 	}
-	return s.lockNow(t, c, p, out)
+	return s.forceLockPerson(t, c, p, out)
 }
 
-// lockNow is like lock, but does not check that another owner can log in.
-func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+// forceLockPerson is like lockPerson, but does not check that another owner can log in.
+func (s *Core) forceLockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
@@ -254,9 +256,9 @@ func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store
 	return s.revoke(t, c, e, "person.lock")
 }
 
-// lockOthers makes the invitation the only way to log in as an owner. It locks all other owners and removes the
+// lockOtherOwners makes the invitation the only way to log in as an owner. It locks all other owners and removes the
 // invited person's keys.
-func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
+func (s *Core) lockOtherOwners(t *tx, i store.Invitation) error {
 	owners := map[string]personRecord{}
 	err := each(t.Tx, Persons, func(name string, r personRecord) error {
 		if r.Role == wire.RoleOwner || name == i.Person {
@@ -269,10 +271,10 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(owners)) {
-		c := store.PersonChange{By: machine.By{Actor: i.Actor}, At: i.At, Name: name}
+		c := store.PersonChange{By: machine.Requester{Actor: i.Actor}, At: i.At, Name: name}
 		p := owners[name]
-		if !p.locked() {
-			if err := s.lockNow(t, c, p, &store.PersonChanged{}); err != nil {
+		if !p.isLocked() {
+			if err := s.forceLockPerson(t, c, p, &store.PersonChangeResult{}); err != nil {
 				return err
 			}
 		}
@@ -295,7 +297,7 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 
 		c.RemoveKey = ""
 		p.LockedAt = i.At
-		if err := s.unlock(t, c, p, &store.PersonChanged{}); err != nil {
+		if err := s.unlockPerson(t, c, p, &store.PersonChangeResult{}); err != nil {
 			return err
 		}
 	}
@@ -303,17 +305,17 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	return nil
 }
 
-// unlock lets a person log in again. If c.Since is set, it first removes the person's keys and tokens that are
+// unlockPerson lets a person log in again. If c.Since is set, it first removes the person's keys and tokens that are
 // newer than c.Since, and all invitations to or from the person. (If the person is locked, the tokens and
 // invitations are already gone.)
-func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+func (s *Core) unlockPerson(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	var gone []string
-	if !c.Since.IsZero() {
+	if !c.RevokeSince.IsZero() {
 		var err error
-		if gone, err = t.addedSince(c); err != nil {
+		if gone, err = t.keysAddedSince(c); err != nil {
 			return err
 		}
-		if err := t.guarded("", gone...); err != nil {
+		if err := t.checkOwnerRemains("", gone...); err != nil {
 			return err
 		}
 	}
@@ -328,13 +330,13 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 	}
 
 	out.Keys, c.RemoveKey = gone, ""
-	if !p.locked() && c.Since.IsZero() {
+	if !p.isLocked() && c.RevokeSince.IsZero() {
 		return nil
 	}
 
 	t.Delete(Guesses, []byte(c.Name)) // reset the count of wrong enrollment codes, which a thief may have entered
-	if !p.locked() {
-		e, err := t.collectRevocations(c.Name, "", true, c.Since)
+	if !p.isLocked() {
+		e, err := t.collectRevocations(c.Name, "", true, c.RevokeSince)
 		if err != nil {
 			return err
 		}
@@ -349,19 +351,19 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 	p.LockedAt, p.LockedBy = time.Time{}, ""
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	var err error
-	if out.Orders, err = s.endLeftBehind(t, c); err != nil {
+	if out.Orders, err = s.cancelLeftoverOrders(t, c); err != nil {
 		return err
 	}
 
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.unlock", nil))
 }
 
-func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
-	if err := t.guarded(c.Name); err != nil {
+func (s *Core) removePerson(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
+	if err := t.checkOwnerRemains(c.Name); err != nil {
 		return err
 	}
 
-	if owns, err := t.Owns(c.Name); err != nil {
+	if owns, err := t.OwnsMachines(c.Name); err != nil {
 		return err
 	} else if owns {
 		return store.ErrOwnsMachines
@@ -384,7 +386,7 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	}
 
 	// Also forget the removed keys, because another person can get the same name later.
-	if err := delWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
+	if err := deleteWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
 		return err
 	}
 
@@ -402,7 +404,7 @@ func fingerprints(keys []store.Key) (all []string) {
 }
 
 // uninvite voids the invitation for a person who never logged in.
-func (s *Ledger) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Core) uninvite(t *tx, c store.PersonChange, out *store.PersonChangeResult) error {
 	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
@@ -422,8 +424,8 @@ type revocations struct {
 	detail                        map[string]string // further details for the audit log
 }
 
-func (e *revocations) summary() store.PersonChanged {
-	return store.PersonChanged{Sessions: len(e.sessions), Tokens: e.tokenNames, Invitations: len(e.invitations)}
+func (e *revocations) summary() store.PersonChangeResult {
+	return store.PersonChangeResult{Sessions: len(e.sessions), Tokens: e.tokenNames, Invitations: len(e.invitations)}
 }
 
 // collectRevocations collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If
@@ -461,7 +463,7 @@ func (t *tx) collectRevocations(person, key string, everything bool, since time.
 }
 
 // revoke deletes the sessions, tokens and invitations in e, and records this in the audit log.
-func (s *Ledger) revoke(t *tx, c store.PersonChange, e *revocations, action string) error {
+func (s *Core) revoke(t *tx, c store.PersonChange, e *revocations, action string) error {
 	detail := map[string]string{}
 	maps.Copy(detail, e.detail)
 	if c.RemoveKey != "" {

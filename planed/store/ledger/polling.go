@@ -14,9 +14,9 @@ import (
 const interactiveSuffix = "/interactive"
 
 // startFastPoll lets the order's machine ask often for a while, if the order belongs to a small batch.
-func (s *Ledger) startFastPoll(t *tx, o *order.Order, now time.Time) error {
-	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
-	if b == nil || !b.Small() {
+func (s *Core) startFastPoll(t *tx, o *order.Order, now time.Time) error {
+	b, err := s.batchCacheOf(t).byNumber(o.Extra.BatchNumber)
+	if b == nil || !b.IsSmall() {
 		return err
 	}
 	put := func(key string, lasts time.Duration) error {
@@ -29,8 +29,8 @@ func (s *Ledger) startFastPoll(t *tx, o *order.Order, now time.Time) error {
 }
 
 // PollInterval implements store.Orders.
-func (s *Ledger) PollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
-	return Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollInterval(t, machine, now), nil })
+func (s *Core) PollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
+	return RunWithResult(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollInterval(t, machine, now), nil })
 }
 
 func pollInterval(t Reader, machine string, now time.Time) time.Duration {

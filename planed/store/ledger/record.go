@@ -26,25 +26,25 @@ func (d *hexDigest) UnmarshalText(b []byte) error {
 // record is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why a store
 // refuses data in a newer format.
 type record struct {
-	Index        uint32            `json:"index"` // the machine's slot in a bbolt store
-	Owner        string            `json:"owner"`
-	Name         string            `json:"name,omitempty"`
-	NamedBy      string            `json:"named_by,omitempty"`
-	Labels       map[string]string `json:"labels,omitempty"`
-	AdmittedAt   time.Time         `json:"admitted_at"`
-	Advance      machine.Advance   `json:"advance,omitzero"`
-	Installation hexDigest         `json:"installation,omitzero"`
-	Credential   credential        `json:"credential"`
-	Reported     machine.Reported  `json:"told,omitzero"`
-	Logs         time.Time         `json:"logs,omitzero"`
-	Rotate       time.Time         `json:"rotate,omitzero"`
-	Probe        time.Time         `json:"probe,omitzero"`
-	LogLines     int               `json:"log_lines,omitempty"`
-	Clone        bool              `json:"clone_suspected,omitempty"`
-	Gate         int64             `json:"gate,omitempty"`
-	Versions     machine.Versions  `json:"held,omitzero"`
-	DeletedAt    time.Time         `json:"deleted_at,omitzero"`
-	DeletedBy    string            `json:"deleted_by,omitempty"`
+	Index        uint32                   `json:"index"` // the machine's slot in a bbolt store
+	Owner        string                   `json:"owner"`
+	Name         string                   `json:"name,omitempty"`
+	NamedBy      string                   `json:"named_by,omitempty"`
+	Labels       map[string]string        `json:"labels,omitempty"`
+	AdmittedAt   time.Time                `json:"admitted_at"`
+	Advance      machine.AdvanceAdmission `json:"advance,omitzero"`
+	Installation hexDigest                `json:"installation,omitzero"`
+	Credential   credential               `json:"credential"`
+	Reported     machine.Reported         `json:"told,omitzero"`
+	Logs         time.Time                `json:"logs,omitzero"`
+	Rotate       time.Time                `json:"rotate,omitzero"`
+	Probe        time.Time                `json:"probe,omitzero"`
+	LogLines     int                      `json:"log_lines,omitempty"`
+	Clone        bool                     `json:"clone_suspected,omitempty"`
+	Gate         int64                    `json:"gate,omitempty"`
+	Versions     machine.MaterialVersions `json:"held,omitzero"`
+	DeletedAt    time.Time                `json:"deleted_at,omitzero"`
+	DeletedBy    string                   `json:"deleted_by,omitempty"`
 }
 
 type credential struct {
@@ -74,13 +74,13 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 		AdmittedAt: r.AdmittedAt.UTC(), Advance: r.Advance, Installation: hexDigest(r.Installation),
 		Credential: credential{
 			Generation: r.Credential.Generation, Current: hexDigest(r.Credential.Current),
-			Next: hexDigest(r.Credential.Next), Proven: r.Credential.Proven, IssuedAt: r.IssuedAt.UTC(), StagedAt: r.StagedAt.UTC(),
-			Mtls: k.Mtls, Toward: uint8(k.Toward), Key: hexDigest(k.Key), NextKey: hexDigest(k.Next), PastKey: hexDigest(k.Past),
+			Next: hexDigest(r.Credential.Next), Proven: r.Credential.EverAccepted, IssuedAt: r.IssuedAt.UTC(), StagedAt: r.StagedAt.UTC(),
+			Mtls: k.Enabled, Toward: uint8(k.RequestedKind), Key: hexDigest(k.Current), NextKey: hexDigest(k.Next), PastKey: hexDigest(k.Previous),
 			CertifiedTo: r.CertifiedTo.UTC(), RevivedAt: r.RevivedAt.UTC(),
 		},
 		Reported: r.Reported,
-		Logs:     r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
-		Clone: r.CloneSuspected, Gate: r.Gate, Versions: r.Versions,
+		Logs:     r.Pending.Logs, Rotate: r.Pending.Rotate, Probe: r.Pending.Probe, LogLines: r.Pending.LogLines,
+		Clone: r.CloneSuspected, Gate: r.GateVersion, Versions: r.Versions,
 	}
 
 	for _, d := range r.Credential.Superseded {
@@ -108,14 +108,14 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		AdmittedAt: rec.AdmittedAt, Advance: rec.Advance, Installation: secret.Digest(rec.Installation),
 		Credential: machinecred.Row{
 			Generation: rec.Credential.Generation, Current: secret.Digest(rec.Credential.Current),
-			Next: secret.Digest(rec.Credential.Next), Proven: rec.Credential.Proven,
-			Keys: machinecred.Keys{Mtls: rec.Credential.Mtls, Toward: machinecred.Kind(rec.Credential.Toward), Key: secret.Digest(rec.Credential.Key),
-				Next: secret.Digest(rec.Credential.NextKey), Past: secret.Digest(rec.Credential.PastKey)},
+			Next: secret.Digest(rec.Credential.Next), EverAccepted: rec.Credential.Proven,
+			Keys: machinecred.MTLSState{Enabled: rec.Credential.Mtls, RequestedKind: machinecred.Kind(rec.Credential.Toward), Current: secret.Digest(rec.Credential.Key),
+				Next: secret.Digest(rec.Credential.NextKey), Previous: secret.Digest(rec.Credential.PastKey)},
 		},
 		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo, RevivedAt: rec.Credential.RevivedAt,
 		Reported:       rec.Reported,
-		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
-		CloneSuspected: rec.Clone, Gate: rec.Gate, Versions: rec.Versions,
+		Pending:        machine.PendingRequests{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
+		CloneSuspected: rec.Clone, GateVersion: rec.Gate, Versions: rec.Versions,
 	}
 	// Old records lack StagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
 	// have been staged.
@@ -124,13 +124,13 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	}
 
 	for i, d := range rec.Credential.Superseded {
-		if i < machinecred.Kept {
+		if i < machinecred.MaxSuperseded {
 			r.Credential.Superseded[i] = secret.Digest(d)
 		}
 	}
 
 	if !rec.DeletedAt.IsZero() {
-		r.Deleted = &machine.Deleted{At: rec.DeletedAt, By: rec.DeletedBy}
+		r.Deleted = &machine.Deletion{At: rec.DeletedAt, By: rec.DeletedBy}
 		r.Credential.Deleted = true
 	}
 

@@ -40,7 +40,7 @@ func (t *tx) unlistVersion(number uint64, extra order.Extra) {
 	}
 }
 
-func aboutsOf(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, error) {
+func batchAbouts(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, error) {
 	var keys [][]byte
 	for _, b := range batches {
 		keys = append(keys, SeqKey(b.Number))
@@ -91,7 +91,7 @@ func (t *tx) makeRoomForRelease(managed bool) (hasRoom bool, err error) {
 	n := 0
 	err = each(t, Releases, func(_ string, r order.Release) error {
 		n++
-		if first == nil || r.YieldsBefore(first) {
+		if first == nil || r.EvictsBefore(first) {
 			first = &r
 		}
 		return nil
@@ -108,8 +108,8 @@ func (t *tx) makeRoomForRelease(managed bool) (hasRoom bool, err error) {
 	return true, nil
 }
 
-// judgeRelease tells the release of a batch that is about to be written whether the batch is good, if that has changed.
-func (t *tx) judgeRelease(b *order.Batch) error {
+// updateReleaseStatus tells the release of a batch that is about to be written whether the batch is good, if that has changed.
+func (t *tx) updateReleaseStatus(b *order.Batch) error {
 	good := b.VersionEstimate() == order.VersionGood
 	if good == b.Listed {
 		return nil
@@ -126,15 +126,15 @@ func (t *tx) judgeRelease(b *order.Batch) error {
 		return err
 	}
 
-	r.Judge(b, about, good)
+	r.UpdateGood(b, about, good)
 	return t.Put(Releases, []byte(b.Release.Name), mustJSON(r))
 }
 
 // stopCatchingUp cancels the batches that hand out the version of a closed batch, which is no longer good.
-func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Time) error {
+func (s *Core) stopCatchingUp(ctx context.Context, number uint64, now time.Time) error {
 	followers, err := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
-		closed, err := s.newBatchCache(t).batch(number)
-		if closed == nil || !closed.Revokes() {
+		closed, err := s.newBatchCache(t).byNumber(number)
+		if closed == nil || !closed.RevokesVersion() {
 			return nil, err
 		}
 
@@ -143,7 +143,7 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 				return nil
 			}
 			b, err := decodeBatch(k, v)
-			if err == nil && b.FallsWith(closed) {
+			if err == nil && b.MustCloseWith(closed) {
 				numbers = append(numbers, b.Number)
 			}
 			return err
@@ -153,15 +153,15 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 	})
 
 	for _, follower := range followers {
-		stopped := s.do(ctx, func(t *tx) error {
-			b, err := s.batchCacheOf(t).batch(follower)
+		stopped := s.update(ctx, func(t *tx) error {
+			b, err := s.batchCacheOf(t).byNumber(follower)
 			if b == nil {
 				return err
 			}
 			t.cache.changed[follower] = true
-			return t.Append(b.Cancel(machine.By{Actor: "plane"}, now)...)
+			return t.Append(b.Cancel(machine.Requester{Actor: "plane"}, now)...)
 		})
-		_, emptied := s.emptyBatch(ctx, follower, now)
+		_, emptied := s.cancelWaitingOrders(ctx, follower, now)
 		err = errors.Join(err, stopped, emptied)
 	}
 
@@ -227,13 +227,13 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	}
 
 	// A late order of an earlier version stays until the next claim, so that the answer to this submission is true.
-	replaced := slices.DeleteFunc(queue, func(e order.Entry) bool { return !e.Replaced || e.Number == o.Number })
+	replaced := slices.DeleteFunc(queue, func(e order.QueueEntry) bool { return !e.Replaced || e.Number == o.Number })
 	withdraw := func(old *order.Order) []audit.Event { return old.Withdraw(wire.OrderReplaced, n.by.Actor, n.now) }
-	return errors.Join(n.ledger.changeOrders(t, replaced, withdraw), n.ledger.requeue(t, o.Machine))
+	return errors.Join(n.ledger.changeOrders(t, replaced, withdraw), n.ledger.refreshQueueSummary(t, o.Machine))
 }
 
-// installed cancels and unlists the orders that the success of a release's order has outdated.
-func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
+// dropOutdatedOrders cancels and unlists the orders that the success of a release's order has outdated.
+func (s *Core) dropOutdatedOrders(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
 	confirmed := o.ConfirmedBy(reported)
 	if !confirmed && (o.Extra.Rank == order.RankOther || !o.Extra.Release.IsRemoval()) {
 		t.unlistVersion(o.Number, o.Extra)
@@ -241,13 +241,13 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 	}
 
 	if confirmed && o.Extra.Rank == order.RankManager {
-		if err := t.prove(o.Extra.Release); err != nil {
+		if err := t.markProven(o.Extra.Release); err != nil {
 			return err
 		}
 	}
 
 	withdraw := func(old *order.Order) []audit.Event { return old.Withdraw(wire.OrderReplaced, "plane", now) }
-	if _, err := s.endOpen(t, o.Machine, o.Outdates, withdraw); err != nil {
+	if _, err := s.endMachineOrders(t, o.Machine, o.Outdates, withdraw); err != nil {
 		return err
 	}
 
@@ -267,8 +267,8 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 	return err
 }
 
-// prove raises order.Release.Proven.
-func (t *tx) prove(mark *wire.ReleaseMark) error {
+// markProven raises order.Release.Proven.
+func (t *tx) markProven(mark *wire.ReleaseMark) error {
 	r, known, err := get[order.Release](t, Releases, mark.Name)
 	if !known || (r.Proven != nil && r.Proven.Number >= mark.Number) {
 		return err
@@ -278,7 +278,7 @@ func (t *tx) prove(mark *wire.ReleaseMark) error {
 }
 
 // Releases implements store.Orders.
-func (s *Ledger) Releases(ctx context.Context, by machine.By, now time.Time) (store.Releases, error) {
+func (s *Core) Releases(ctx context.Context, by machine.Requester, now time.Time) (store.Releases, error) {
 	found, stale, err := s.findReleases(ctx, by, now)
 	if err == nil && s.catchUpAll(ctx, stale, now) {
 		found, _, err = s.findReleases(ctx, by, now)
@@ -287,7 +287,7 @@ func (s *Ledger) Releases(ctx context.Context, by machine.By, now time.Time) (st
 }
 
 // findReleases also returns the batches that need catchUp.
-func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time) (found store.Releases, stale []uint64, err error) {
+func (s *Core) findReleases(ctx context.Context, by machine.Requester, now time.Time) (found store.Releases, stale []uint64, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		numbers, err := numbersUnder(t, ReleaseOrders, nil)
 		if err != nil {
@@ -299,13 +299,13 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			return err
 		}
 
-		if by, err = joined(t, by); err != nil {
+		if by, err = withJoinTime(t, by); err != nil {
 			return err
 		}
 
 		found.Orders = latestOfVersions(orders, by)
 		cache := s.newBatchCache(t)
-		if err := cache.describe(found.Orders, now); err != nil {
+		if err := cache.fillViewFields(found.Orders, now); err != nil {
 			return err
 		}
 
@@ -313,11 +313,11 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 		found.LeftFailing = map[string][]int64{}
 		err = each(t, Releases, func(_ string, r order.Release) error {
 			found.Releases = append(found.Releases, r)
-			batch, err := cache.batch(r.Batch)
+			batch, err := cache.byNumber(r.Batch)
 			if batch == nil {
 				return err
 			}
-			err = cache.review(batch, now) // its last canary may have returned
+			err = cache.reviewInFlight(batch, now) // its last canary may have returned
 			found.Closed[r.Latest.Release.Name] = batch.Closed != ""
 			return err
 		})
@@ -328,7 +328,7 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			}
 		}
 
-		stale = cache.stale()
+		stale = cache.staleBatches()
 		return err
 	})
 
@@ -336,7 +336,7 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 }
 
 // latestOfVersions returns store.Releases.Orders for the orders in ReleaseOrders.
-func latestOfVersions(listed []*order.Order, by machine.By) (latest []*order.Order) {
+func latestOfVersions(listed []*order.Order, by machine.Requester) (latest []*order.Order) {
 	for _, o := range listed {
 		last := len(latest) - 1
 		switch {

@@ -10,9 +10,9 @@ import (
 // setRole gives a person another role. Sessions and tokens store no role, so they have the new one with their next
 // request. Two things could still carry a higher role, and end with it: invitations to or from the person, and login
 // sessions, whose running requests were authenticated before the change.
-func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+func (s *Core) setRole(t *tx, c store.PersonChange, p personRecord, out *store.PersonChangeResult) error {
 	if p.Role == wire.RoleOwner && c.Role != wire.RoleOwner {
-		if err := t.guarded(c.Name); err != nil {
+		if err := t.checkOwnerRemains(c.Name); err != nil {
 			return err
 		}
 	}

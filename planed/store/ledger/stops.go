@@ -16,9 +16,9 @@ import (
 )
 
 // StopOrders implements store.Orders.
-func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.By, now time.Time) ([]store.OrderResult, error) {
-	return doFor(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
-		by, err := t.caller(by)
+func (s *Core) StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.Requester, now time.Time) ([]store.OrderResult, error) {
+	return updateWithResult(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
+		by, err := t.verifyCaller(by)
 		if err != nil {
 			return nil, err
 		}
@@ -47,21 +47,21 @@ func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by mac
 			}
 		}
 
-		return results, s.batchCacheOf(t).recall(orders, now)
+		return results, s.batchCacheOf(t).fillSilenceInputs(orders, now)
 	})
 }
 
-func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.Time) (*order.Order, error) {
-	o, err := orderOf(t, stop.Machine, stop.Order)
+func (s *Core) stopOrder(t *tx, stop wire.SealedStop, by machine.Requester, now time.Time) (*order.Order, error) {
+	o, err := orderByID(t, stop.Machine, stop.Order)
 	if err != nil {
 		return nil, err
 	}
 
 	var events []audit.Event
 	switch {
-	case !o.Sees(by):
+	case !o.VisibleTo(by):
 		return nil, store.ErrNotFound
-	case o.WithMachine():
+	case o.IsHeldByMachine():
 		events = append(events, o.AskToStop(by, now))
 		t.Put(OrderStops, openKey(o.Machine, o.Number), stop.Sealed)
 	case o.StateAt(now) == wire.OrderWaiting:
@@ -71,11 +71,11 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 	}
 
 	o.Extra.Machine = o.Machine // dropOrphan needs it, and an order that a planed without batches has accepted lacks it
-	return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, o.Machine))
+	return o, errors.Join(s.putOrder(t, o, events...), s.refreshQueueSummary(t, o.Machine))
 }
 
 // pendingStops returns the stops that a machine has not acknowledged, at most wire.MaxStops.
-func pendingStops(t Reader, machine string, queue []order.Entry) (stops []wire.SealedStop) {
+func pendingStops(t Reader, machine string, queue []order.QueueEntry) (stops []wire.SealedStop) {
 	for i := range queue {
 		e := &queue[i]
 		if e.Extra.Stop != wire.StopSent || len(stops) == wire.MaxStops {
@@ -88,10 +88,10 @@ func pendingStops(t Reader, machine string, queue []order.Entry) (stops []wire.S
 	return stops
 }
 
-// takeReceipts deletes the stops that a machine acknowledges, and reports whether there were any.
-func (t *tx) takeReceipts(req store.MachineRequest, receipts []wire.StopReceipt) (some bool, err error) {
+// applyStopReceipts deletes the stops that a machine acknowledges, and reports whether there were any.
+func (t *tx) applyStopReceipts(req store.MachineRequest, receipts []wire.StopReceipt) (some bool, err error) {
 	for _, receipt := range receipts {
-		o, err := orderOf(t, req.Machine, receipt.Order)
+		o, err := orderByID(t, req.Machine, receipt.Order)
 		if errors.Is(err, store.ErrNotFound) {
 			continue
 		}
@@ -106,7 +106,7 @@ func (t *tx) takeReceipts(req store.MachineRequest, receipts []wire.StopReceipt)
 			continue
 		}
 
-		t.Append(o.StopAnswered(receipt, req.At)...)
+		t.Append(o.RecordStopReceipt(receipt, req.At)...)
 		t.Delete(OrderStops, key)
 		t.putExtra(o.Number, o.Extra)
 		some = true

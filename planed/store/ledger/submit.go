@@ -15,44 +15,44 @@ import (
 )
 
 // SubmitOrder implements store.Orders.
-func (s *Ledger) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.By, now time.Time) (*order.Order, bool, error) {
+func (s *Core) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.Requester, now time.Time) (*order.Order, bool, error) {
 	results, err := s.submit(ctx, &wire.BatchSubmission{ID: sub.ID, Orders: []wire.OrderSubmission{*sub}}, true, by, now)
 	if err != nil {
 		return nil, false, err
 	}
 	r := results[0]
-	return r.Order, r.Err == nil && !r.Known, r.Err
+	return r.Order, r.Err == nil && !r.AlreadyStored, r.Err
 }
 
 // SubmitBatch implements store.Orders.
-func (s *Ledger) SubmitBatch(ctx context.Context, sub *wire.BatchSubmission, by machine.By, now time.Time) ([]store.OrderResult, error) {
+func (s *Core) SubmitBatch(ctx context.Context, sub *wire.BatchSubmission, by machine.Requester, now time.Time) ([]store.OrderResult, error) {
 	return s.submit(ctx, sub, false, by, now)
 }
 
 // submission is the transaction that adds orders to a batch.
 type submission struct {
 	*wire.BatchSubmission
-	ledger     *Ledger
-	t          *tx
-	by         machine.By
-	now        time.Time
-	batch      *order.Batch // its number is 0 until it has an order
-	token, key string       // see order.Extra
-	last       uint64       // the highest number of an order
-	since      int64        // see order.Release.Since; 0 until an order needs it
-	rows       map[string]*machine.Row
+	ledger          *Core
+	t               *tx
+	by              machine.Requester
+	now             time.Time
+	batch           *order.Batch // its number is 0 until it has an order
+	token, key      string       // see order.Extra
+	lastOrderNumber uint64       // the highest number of an order
+	since           int64        // see order.Release.Since; 0 until an order needs it
+	rows            map[string]*machine.Row
 }
 
 // submit adds orders to a batch. If anyPacing is true, they join an existing batch whatever its pacing is.
-func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing bool, by machine.By, now time.Time) ([]store.OrderResult, error) {
-	return doFor(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
+func (s *Core) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing bool, by machine.Requester, now time.Time) ([]store.OrderResult, error) {
+	return updateWithResult(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
 		own := *sub
 		n := &submission{BatchSubmission: &own, ledger: s, t: t, now: now}
 		if err := n.begin(by, anyPacing); err != nil {
 			return nil, err
 		}
 
-		before := n.last
+		before := n.lastOrderNumber
 		var orders []*order.Order
 		for i := range sub.Orders {
 			result, err := n.add(&sub.Orders[i])
@@ -65,17 +65,17 @@ func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacin
 			}
 		}
 
-		if n.last != before {
-			t.SetCounter(Orders, n.last)
+		if n.lastOrderNumber != before {
+			t.SetCounter(Orders, n.lastOrderNumber)
 		}
 
-		return results, t.cache.describe(orders, now)
+		return results, t.cache.fillViewFields(orders, now)
 	})
 }
 
 // begin checks the caller and the batch, and reads what the orders need.
-func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
-	if n.by, err = n.t.caller(by); err != nil {
+func (n *submission) begin(by machine.Requester, anyPacing bool) (err error) {
+	if n.by, err = n.t.verifyCaller(by); err != nil {
 		return err
 	}
 	if err := n.readCredential(); err != nil {
@@ -83,7 +83,7 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	}
 
 	cache := n.ledger.batchCacheOf(n.t)
-	if n.batch, err = cache.named(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
+	if n.batch, err = cache.byID(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
 		return err
 	}
 
@@ -99,14 +99,14 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	if anyPacing {
 		n.Pacing = n.batch.Pacing
 	}
-	if err := n.batch.Accepts(n.BatchSubmission); err != nil {
+	if err := n.batch.CheckSubmission(n.BatchSubmission); err != nil {
 		return err
 	}
-	if err := cache.review(n.batch, n.now); err != nil {
+	if err := cache.reviewInFlight(n.batch, n.now); err != nil {
 		return err
 	}
 
-	n.last = n.t.Counter(Orders)
+	n.lastOrderNumber = n.t.Counter(Orders)
 	return n.prefetch()
 }
 
@@ -157,28 +157,28 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	case r == nil:
 		return store.OrderResult{Err: store.ErrNotFound}, nil
 	case r.Deleted != nil:
-		return store.OrderResult{Err: &store.GoneError{Deleted: r.Gone()}}, nil
+		return store.OrderResult{Err: &store.GoneError{Deleted: r.DeletedView()}}, nil
 	}
 
-	holder, err := orderOf(n.t, sub.Machine, sub.ID)
+	holder, err := orderByID(n.t, sub.Machine, sub.ID)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return store.OrderResult{}, err
 	}
 
 	if holder != nil {
-		yields, err := n.yields(holder, r)
-		same := holder.Content == sub.ContentDigest && holder.Sees(n.by)
+		yields, err := n.mustYieldID(holder, r)
+		same := holder.Content == sub.ContentDigest && holder.VisibleTo(n.by)
 		switch {
 		case err != nil:
 			return store.OrderResult{}, err
 		case same && (!yields || holder.StateAt(n.now) == wire.OrderWaiting):
-			return store.OrderResult{Order: holder, Known: true}, nil
+			return store.OrderResult{Order: holder, AlreadyStored: true}, nil
 		case !yields:
-			return store.OrderResult{Err: order.ErrTaken}, nil
+			return store.OrderResult{Err: order.ErrIDTaken}, nil
 		}
 	}
 
-	previous, err := n.previous(sub.Machine)
+	previous, err := n.existingOrder(sub.Machine)
 	if err != nil {
 		return store.OrderResult{}, err
 	}
@@ -187,15 +187,15 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	}
 
 	o := order.New(sub, n.by, r.Owner, n.now)
-	o.MoveTo(n.batch.Submitter, n.by)
+	o.AssignToSubmitter(n.batch.Submitter, n.by)
 	o.Extra.Token, o.Extra.Key = n.token, n.key
 
 	err = n.makeRoom(o)
-	if errors.As(err, new(*order.FullError)) {
+	if errors.As(err, new(*order.QueueFullError)) {
 		return store.OrderResult{Err: err}, nil
 	}
 	if err == nil && holder != nil {
-		err = n.displace(holder.Number)
+		err = n.freeOrderID(holder.Number)
 	}
 	if err == nil && previous != nil {
 		err = n.markRetried(previous.Number)
@@ -207,16 +207,16 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	return store.OrderResult{Order: o}, n.store(o, sub.Sealed)
 }
 
-// previous returns the order that the batch has for a machine, or nil.
-func (n *submission) previous(machine string) (*order.Order, error) {
+// existingOrder returns the order that the batch has for a machine, or nil.
+func (n *submission) existingOrder(machine string) (*order.Order, error) {
 	if n.batch.Number == 0 {
 		return nil, nil
 	}
 	return currentOrder(n.t, n.batch.Number, machine)
 }
 
-// yields reports whether an order gives up its ID to this submission.
-func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
+// mustYieldID reports whether an order gives up its ID to this submission.
+func (n *submission) mustYieldID(holder *order.Order, r *machine.Row) (bool, error) {
 	if holder.SubmittedBy(n.by) {
 		return false, nil
 	}
@@ -227,15 +227,15 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		trusted.Holder = trusted.Holder || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
-		trusted.Newcomer = trusted.Newcomer || key.Person == n.by.Person
+		trusted.HolderTrusted = trusted.HolderTrusted || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
+		trusted.NewcomerTrusted = trusted.NewcomerTrusted || key.Person == n.by.Person
 	}
 
-	return holder.Yields(n.by, trusted, n.now), nil
+	return holder.MustYieldID(n.by, trusted, n.now), nil
 }
 
-// closed reports whether the orders of this submission are stored as cancelled.
-func (n *submission) closed() bool { return n.batch.Closed != "" && n.Round <= n.batch.Round }
+// isClosed reports whether the orders of this submission are stored as cancelled.
+func (n *submission) isClosed() bool { return n.batch.Closed != "" && n.Round <= n.batch.Round }
 
 // makeRoom checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
 // replaces.
@@ -245,7 +245,7 @@ func (n *submission) makeRoom(o *order.Order) error {
 		return err
 	}
 
-	var queue, over []order.Entry
+	var queue, over []order.QueueEntry
 	usage := n.t.Usage(o.Submitter)
 	for _, e := range all {
 		if !e.Expired(n.now) {
@@ -253,41 +253,43 @@ func (n *submission) makeRoom(o *order.Order) error {
 			continue
 		}
 		over = append(over, e)
-		usage.Plane -= e.Size
+		usage.PlaneBytes -= e.Size
 		if e.Submitter == o.Submitter {
-			usage.Submitter -= e.Size
+			usage.SubmitterBytes -= e.Size
 		}
 	}
 
-	var replaced []order.Entry
-	if !n.closed() {
-		if replaced, err = order.Admit(queue, o, n.by, usage); err != nil {
+	var replaced []order.QueueEntry
+	if !n.isClosed() {
+		if replaced, err = order.AdmitToQueue(queue, o, n.by, usage); err != nil {
 			return err
 		}
 	}
 
 	return errors.Join(
 		n.ledger.changeOrders(n.t, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
-		n.ledger.changeOrders(n.t, replaced, func(old *order.Order) []audit.Event { return old.End(wire.OrderReplaced, n.by.Actor, n.now) }))
+		n.ledger.changeOrders(n.t, replaced, func(old *order.Order) []audit.Event {
+			return old.EndWithoutReport(wire.OrderReplaced, n.by.Actor, n.now)
+		}))
 }
 
-// ended reads an order that must make way, and ends it if it still waits. Afterwards, its batch knows that it has ended.
-func (n *submission) ended(number uint64) (*order.Order, error) {
+// endIfWaiting reads an order that must make way, and ends it if it still waits. Afterwards, its batch knows that it has ended.
+func (n *submission) endIfWaiting(number uint64) (*order.Order, error) {
 	o, err := orderAt(n.t, SeqKey(number))
 	switch {
 	case err != nil:
 		return nil, err
 	case !o.Ended():
 		return o, n.ledger.putOrder(n.t, o, o.Withdraw(wire.OrderIDTaken, n.by.Actor, n.now)...)
-	case o.Unnoted():
+	case o.IsBatchStale():
 		return o, n.ledger.putOrder(n.t, o)
 	}
 	return o, nil
 }
 
-// displace frees the ID of another person's order. The record stays, so that its submitter can see what has happened.
-func (n *submission) displace(number uint64) error {
-	o, err := n.ended(number)
+// freeOrderID frees the ID of another person's order. The record stays, so that its submitter can see what has happened.
+func (n *submission) freeOrderID(number uint64) error {
+	o, err := n.endIfWaiting(number)
 	if err != nil {
 		return err
 	}
@@ -297,7 +299,7 @@ func (n *submission) displace(number uint64) error {
 }
 
 func (n *submission) markRetried(number uint64) error {
-	o, err := n.ended(number)
+	o, err := n.endIfWaiting(number)
 	if err != nil {
 		return err
 	}
@@ -309,8 +311,8 @@ func (n *submission) markRetried(number uint64) error {
 // store writes a new order, and creates the batch if this is its first one.
 func (n *submission) store(o *order.Order, sealed []byte) error {
 	t := n.t
-	n.last++
-	o.Number = n.last
+	n.lastOrderNumber++
+	o.Number = n.lastOrderNumber
 	number := SeqKey(o.Number)
 	if n.batch.Number == 0 {
 		n.batch.Number = o.Number
@@ -324,18 +326,18 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 
 	targetKey := batchOrderKey(n.batch.Number, o.Machine)
 	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.by)
-	events = append(events, o.Submitted(n.by))
+	events = append(events, o.SubmittedEvent(n.by))
 	t.Put(BatchOrders, targetKey, number)
 	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
 	if n.batch.Closed == "" {
 		t.Put(sealedTable(o), number, sealed)
 	} else {
-		events = append(events, n.batch.Withdraw(o, n.now)...)
+		events = append(events, n.batch.WithdrawOrder(o, n.now)...)
 	}
 
 	if o.Extra.Release != nil {
 		return n.storeVersion(o, events)
 	}
 
-	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.requeue(t, o.Machine))
+	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.refreshQueueSummary(t, o.Machine))
 }

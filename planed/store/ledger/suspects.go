@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// suspects lets a search for failures skip the orders that can never be one. Only the first search after a start reads all orders.
+// failureCandidates lets a search for failures skip the orders that can never be one. Only the first search after a start reads all orders.
 //
 // It is in memory, because older replicas write to the same store and would not maintain a table.
 // Writes of other replicas cannot make it wrong, because order numbers only grow, and a cleared order never changes its result.
-// A database that fails over can go back in time, so suspects
+// A database that fails over can go back in time, so failureCandidates
 // begins again after an outage, and if its latest order is no longer the same.
-type suspects struct {
-	mu      sync.Mutex
-	latest  orderStamp // each order up to this one is cleared, deleted or in numbers
-	numbers []uint64
-	opened  time.Time // see machine.Epoch
+type failureCandidates struct {
+	mu             sync.Mutex
+	scannedThrough orderStamp // each order up to this one is cleared, deleted or in numbers
+	numbers        []uint64
+	storeOpenedAt  time.Time // see machine.Epoch
 }
 
 // orderStamp tells an order from another order that has got the same number.
@@ -33,8 +33,8 @@ type orderStamp struct {
 // scanTimeout limits one update of the suspects.
 const scanTimeout = 2 * time.Minute
 
-// isCleared reports whether a record is deleted, or shows that its order has not gone wrong and never will.
-func isCleared(key, record []byte) bool {
+// cannotFail reports whether a record is deleted, or shows that its order has not gone wrong and never will.
+func cannotFail(key, record []byte) bool {
 	if record == nil || isPlainSuccess(record) {
 		return true
 	}
@@ -42,7 +42,7 @@ func isCleared(key, record []byte) bool {
 		return false
 	}
 	o, err := decodeOrder(key, record)
-	return err == nil && o.CannotGoWrong()
+	return err == nil && o.EndedWithoutFailure()
 }
 
 // stampOf returns the zero value for a record that is missing or damaged.
@@ -55,7 +55,7 @@ func stampOf(key, record []byte) orderStamp {
 }
 
 // current returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
-func (s *suspects) current(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
+func (s *failureCandidates) current(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)
 	defer cancel()
@@ -77,27 +77,27 @@ func (s *suspects) current(ctx context.Context, backend Backend, recheck bool) (
 	return slices.Clone(s.numbers), err
 }
 
-func (s *suspects) resetIfStale(ctx context.Context, backend Backend) error {
-	key := SeqKey(s.latest.number)
-	stored, err := Result(ctx, backend.View, func(t Reader) (orderStamp, error) { return stampOf(key, t.Get(Orders, key)), nil })
+func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
+	key := SeqKey(s.scannedThrough.number)
+	stored, err := RunWithResult(ctx, backend.View, func(t Reader) (orderStamp, error) { return stampOf(key, t.Get(Orders, key)), nil })
 	if err != nil {
 		return err
 	}
-	if opened := backend.Epoch().Opened; stored.number == 0 || stored != s.latest || !opened.Equal(s.opened) {
-		s.latest = orderStamp{}
+	if opened := backend.Epoch().OpenedAt; stored.number == 0 || stored != s.scannedThrough || !opened.Equal(s.storeOpenedAt) {
+		s.scannedThrough = orderStamp{}
 		s.numbers = nil
-		s.opened = opened
+		s.storeOpenedAt = opened
 	}
 	return nil
 }
 
-func (s *suspects) dropCleared(ctx context.Context, backend Backend) error {
+func (s *failureCandidates) dropCleared(ctx context.Context, backend Backend) error {
 	var kept []uint64
-	for keys := range slices.Chunk(numberKeys(s.numbers), orderScan) {
+	for keys := range slices.Chunk(numberKeys(s.numbers), orderScanLimit) {
 		err := backend.View(ctx, func(t Reader) error {
 			t.PrefetchKeys(Orders, keys)
 			for _, key := range keys {
-				if !isCleared(key, t.Get(Orders, key)) {
+				if !cannotFail(key, t.Get(Orders, key)) {
 					kept = append(kept, binary.BigEndian.Uint64(key))
 				}
 			}
@@ -112,15 +112,15 @@ func (s *suspects) dropCleared(ctx context.Context, backend Backend) error {
 	return nil
 }
 
-// addNew reads the orders after s.latest, the newest first.
-func (s *suspects) addNew(ctx context.Context, backend Backend) error {
-	scan := suspectScan{after: s.latest.number, before: math.MaxUint64, latest: s.latest, more: true}
-	for scan.more {
+// addNew reads the orders after s.scannedThrough, the newest first.
+func (s *failureCandidates) addNew(ctx context.Context, backend Backend) error {
+	scan := suspectScan{after: s.scannedThrough.number, before: math.MaxUint64, latest: s.scannedThrough, hasMore: true}
+	for scan.hasMore {
 		if err := backend.View(ctx, scan.step); err != nil {
 			return err
 		}
 	}
-	s.latest = scan.latest
+	s.scannedThrough = scan.latest
 	s.numbers = append(s.numbers, scan.found...)
 	return nil
 }
@@ -130,21 +130,21 @@ type suspectScan struct {
 	after, before uint64
 	latest        orderStamp
 	found         []uint64
-	more          bool
+	hasMore       bool
 }
 
-// step reads up to orderScan records.
+// step reads up to orderScanLimit records.
 func (s *suspectScan) step(t Reader) error {
 	read := 0
 	err := t.Scan(Orders, Range{Before: SeqKey(s.before)}, func(k, v []byte) error {
 		number := binary.BigEndian.Uint64(k)
-		if number <= s.after || read == orderScan {
-			return errEnough
+		if number <= s.after || read == orderScanLimit {
+			return errStopScan
 		}
 		if s.before == math.MaxUint64 {
 			s.latest = stampOf(k, v)
 		}
-		if !isCleared(k, v) {
+		if !cannotFail(k, v) {
 			s.found = append(s.found, number)
 		}
 
@@ -153,8 +153,8 @@ func (s *suspectScan) step(t Reader) error {
 		return nil
 	})
 
-	s.more = read == orderScan
-	if errors.Is(err, errEnough) {
+	s.hasMore = read == orderScanLimit
+	if errors.Is(err, errStopScan) {
 		return nil
 	}
 

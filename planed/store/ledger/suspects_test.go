@@ -35,11 +35,11 @@ func (o *orderTable) Scan(table Table, r Range, f func(k, v []byte) error) (err 
 
 func TestSearchForFailuresReadsEachSuccessOnce(t *testing.T) {
 	const success, failure, running = `{"state":"done","exit":0}`, `{"state":"done","exit":1}`, `{"state":"running"}`
-	const orders = 2*orderScan + 5
+	const orders = 2*orderScanLimit + 5
 	table := &orderTable{records: slices.Repeat([]string{success}, orders)}
 	copy(table.records, []string{"", failure, running, running, `{"state":"done","exit":0,"lacks_files":true}`,
 		`{"state":"cancelled","claims":1}`, `{"state":"cancelled"}`})
-	var s suspects
+	var s failureCandidates
 	expect := func(maxRead int, want ...uint64) {
 		t.Helper()
 		table.read = 0

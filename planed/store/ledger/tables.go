@@ -55,7 +55,7 @@ const (
 	KeyLimits Table = "key_limit" // fingerprint → limitRecord
 
 	// A planed without events neither reads nor changes this.
-	Histories Table = "history" // machine ID, or planeHistory → history.Log
+	Histories Table = "history" // machine ID, or planeHistoryKey → history.Log
 
 	// A planed without wire.FeatureBases neither reads nor changes this.
 	VersionHealth Table = "version_health" // see healthPrefix, and machine ID → machine ID
@@ -77,11 +77,11 @@ var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invita
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
 func each[R any](t Reader, table Table, f func(k string, r R) error) error {
-	return eachWith(t, table, nil, f)
+	return eachContaining(t, table, nil, f)
 }
 
-// eachWith is like each, but decodes only the records whose JSON contains the text.
-func eachWith[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
+// eachContaining is like each, but decodes only the records whose JSON contains the text.
+func eachContaining[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
 	return t.Scan(table, Range{Hint: text}, func(k, v []byte) error {
 		if !bytes.Contains(v, text) {
 			return nil
@@ -94,8 +94,8 @@ func eachWith[R any](t Reader, table Table, text []byte, f func(k string, r R) e
 	})
 }
 
-// delWhere deletes all matching records from a table.
-func delWhere[R any](t *tx, table Table, is func(R) bool) error {
+// deleteWhere deletes all matching records from a table.
+func deleteWhere[R any](t *tx, table Table, is func(R) bool) error {
 	var keys []string // collect the keys first, because the table must not change while it is read
 	err := each(t.Tx, table, func(k string, r R) error {
 		if is(r) {

@@ -24,8 +24,8 @@ func timelineOf(t Reader) (store.Timeline, error) {
 }
 
 // Timeline implements store.Timelines.
-func (s *Ledger) Timeline(ctx context.Context) (store.Timeline, error) {
-	return Result(ctx, s.backend.ViewMachine, timelineOf)
+func (s *Core) Timeline(ctx context.Context) (store.Timeline, error) {
+	return RunWithResult(ctx, s.backend.ViewMachine, timelineOf)
 }
 
 // BeginEpoch acknowledges the loss of everything that a restored store does not contain. A rollback that was unresolved in
@@ -40,8 +40,8 @@ func BeginEpoch(t Tx, now time.Time) error {
 }
 
 // NoteRollback implements store.Timelines.
-func (s *Ledger) NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error) {
-	return doFor(ctx, s, func(t *tx) (bool, error) {
+func (s *Core) NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error) {
+	return updateWithResult(ctx, s, func(t *tx) (bool, error) {
 		timeline, err := timelineOf(t)
 		isNew := e.Epoch >= timeline.Epoch
 		if err != nil || (!isNew && timeline.Rollback == nil) {
@@ -68,20 +68,20 @@ func (s *Ledger) NoteRollback(ctx context.Context, e store.Evidence, now time.Ti
 }
 
 // ResolveRollback implements store.Timelines. It clears the rollback last, so that it can be repeated after an interruption.
-func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (store.Voided, error) {
+func (s *Core) ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (store.VoidedCounts, error) {
 	before, err := s.Timeline(ctx)
 	if err != nil || before.Rollback == nil {
-		return store.Voided{}, err
+		return store.VoidedCounts{}, err
 	}
 
-	isHeld := func(e order.Entry) bool { return e.HeldByRollback(before.Rollback.LastOrder) }
-	orders, err := s.endMany(ctx, fixed(isHeld), func(o *order.Order) []audit.Event { return o.Void(actor, now) })
+	isHeld := func(e order.QueueEntry) bool { return e.HeldByRollback(before.Rollback.LastOrder) }
+	orders, err := s.endMatchingOrders(ctx, staticSelector(isHeld), func(o *order.Order) []audit.Event { return o.VoidForRestore(actor, now) })
 	if err != nil {
-		return store.Voided{}, err
+		return store.VoidedCounts{}, err
 	}
 
-	return doFor(ctx, s, func(t *tx) (store.Voided, error) {
-		voided := store.Voided{Orders: orders}
+	return updateWithResult(ctx, s, func(t *tx) (store.VoidedCounts, error) {
+		voided := store.VoidedCounts{Orders: orders}
 		timeline, err := timelineOf(t)
 		if err != nil {
 			return voided, err
@@ -91,7 +91,7 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 		}
 
 		for table, count := range map[Table]*int{Sessions: &voided.Sessions, Invitations: &voided.Invitations, Approvals: &voided.Enrollments} {
-			err := delWhere(t, table, func(struct{}) bool {
+			err := deleteWhere(t, table, func(struct{}) bool {
 				*count++
 				return true
 			})
@@ -107,7 +107,7 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 }
 
 // NoteReplayed implements store.Timelines.
-func (s *Ledger) NoteReplayed(ctx context.Context, last wire.AuditHead) error {
+func (s *Core) NoteReplayed(ctx context.Context, last wire.AuditHead) error {
 	return s.backend.Update(ctx, func(t Tx) error {
 		timeline, err := timelineOf(t)
 		if err != nil {
@@ -118,8 +118,8 @@ func (s *Ledger) NoteReplayed(ctx context.Context, last wire.AuditHead) error {
 	})
 }
 
-// markHeld sets Entry.RolledBack in a queue.
-func markHeld(t Reader, queue []order.Entry) error {
+// markRolledBack sets Entry.HeldForRollback in a queue.
+func markRolledBack(t Reader, queue []order.QueueEntry) error {
 	if len(queue) == 0 {
 		return nil
 	}
@@ -128,7 +128,7 @@ func markHeld(t Reader, queue []order.Entry) error {
 		return err
 	}
 	for i := range queue {
-		queue[i].RolledBack = queue[i].HeldByRollback(timeline.Rollback.LastOrder)
+		queue[i].HeldForRollback = queue[i].HeldByRollback(timeline.Rollback.LastOrder)
 	}
 	return nil
 }

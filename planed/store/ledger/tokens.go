@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// ExpiredTokensFor is how long expired tokens stay in the list, so that their owners can see
+// ExpiredTokenRetention is how long expired tokens stay in the list, so that their owners can see
 // why a script stopped working.
-const ExpiredTokensFor = 30 * 24 * time.Hour
+const ExpiredTokenRetention = 30 * 24 * time.Hour
 
 type tokenRecord struct {
 	Name      string    `json:"name"`
@@ -49,9 +49,9 @@ func (r tokenRecord) token() store.Token {
 }
 
 // CreateToken stores an automation token. Its name must be unused.
-func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest, by machine.By) error {
-	return s.doAs(ctx, by.Session, func(t *tx) error {
-		if err := t.vouched(by.Session, by.Proof, k.CreatedAt); err != nil {
+func (s *Core) CreateToken(ctx context.Context, k store.Token, d secret.Digest, by machine.Requester) error {
+	return s.updateAs(ctx, by.Session, func(t *tx) error {
+		if err := t.checkVouched(by.Session, by.Proof, k.CreatedAt); err != nil {
 			return err
 		}
 
@@ -81,16 +81,16 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 }
 
 // DeleteToken deletes a token by name, and cancels the waiting orders that were submitted with it.
-func (s *Ledger) DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error) {
-	owner, err := doFor(ctx, s, func(t *tx) (string, error) { return t.deleteToken(name, by, now) })
+func (s *Core) DeleteToken(ctx context.Context, name string, by machine.Requester, now time.Time) (orders int, err error) {
+	owner, err := updateWithResult(ctx, s, func(t *tx) (string, error) { return t.deleteToken(name, by, now) })
 	if err != nil {
 		return 0, err
 	}
-	return s.endRevoked(ctx, owner, by.Actor, now), nil
+	return s.cancelRevokedOrders(ctx, owner, by.Actor, now), nil
 }
 
-func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner string, err error) {
-	if err := t.live(by.Session); err != nil {
+func (t *tx) deleteToken(name string, by machine.Requester, now time.Time) (owner string, err error) {
+	if err := t.checkSessionValid(by.Session); err != nil {
 		return "", err
 	}
 
@@ -107,11 +107,11 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 		return "", err
 	case digest == "":
 		return "", store.ErrNotFound
-	case !by.Owner && by.Person != owner:
-		return "", notYours("the token belongs to another user")
+	case !by.IsOwner && by.Person != owner:
+		return "", notYoursError("the token belongs to another user")
 	}
 
-	if err := t.vouched(by.Session, by.Proof, now); err != nil {
+	if err := t.checkVouched(by.Session, by.Proof, now); err != nil {
 		return "", err
 	}
 
@@ -120,14 +120,14 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 }
 
 // tokenOwner returns the owner of a valid token, and notes the use for FlushTokens.
-func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Principal, error) {
+func (s *Core) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Principal, error) {
 	r, ok, err := get[tokenRecord](t, Tokens, d.Hex())
 	if !ok {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 
 	p, ok, err := get[personRecord](t, Persons, r.Owner)
-	if !ok || p.locked() {
+	if !ok || p.isLocked() {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 	if !now.Before(r.ExpiresAt) {
@@ -137,33 +137,33 @@ func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Pri
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.used[d.Hex()] = tokenUse{now, s.used[d.Hex()].roots}
+	s.tokenUses[d.Hex()] = tokenUse{now, s.tokenUses[d.Hex()].roots}
 	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt}, nil
 }
 
-// TokenTrusts implements store.Principals.
-func (s *Ledger) TokenTrusts(d secret.Digest, roots string) {
+// RecordTokenRoots implements store.Principals.
+func (s *Core) RecordTokenRoots(d secret.Digest, roots string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if use, ok := s.used[d.Hex()]; ok {
-		s.used[d.Hex()] = tokenUse{use.at, roots}
+	if use, ok := s.tokenUses[d.Hex()]; ok {
+		s.tokenUses[d.Hex()] = tokenUse{use.at, roots}
 	}
 }
 
-func (s *Ledger) unflushed() map[string]tokenUse {
+func (s *Core) unflushedTokenUses() map[string]tokenUse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.used)
+	return maps.Clone(s.tokenUses)
 }
 
 // FlushTokens writes the times at which tokens were last used.
-func (s *Ledger) FlushTokens(ctx context.Context) error {
-	used := s.unflushed()
+func (s *Core) FlushTokens(ctx context.Context) error {
+	used := s.unflushedTokenUses()
 	if len(used) == 0 {
 		return nil
 	}
 
-	err := s.do(ctx, func(t *tx) error {
+	err := s.update(ctx, func(t *tx) error {
 		for k, use := range used {
 			// Update only existing records, so that a deleted token does not come back (R25).
 			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok && use.apply(&r) {
@@ -179,13 +179,13 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	maps.DeleteFunc(s.used, func(k string, use tokenUse) bool { return use == used[k] })
+	maps.DeleteFunc(s.tokenUses, func(k string, use tokenUse) bool { return use == used[k] })
 	return nil
 }
 
 // Tokens lists the tokens in order of name.
-func (s *Ledger) Tokens(ctx context.Context) ([]store.Token, error) {
-	used := s.unflushed()
+func (s *Core) Tokens(ctx context.Context) ([]store.Token, error) {
+	used := s.unflushedTokenUses()
 	return view(ctx, s, func(t Reader) ([]store.Token, error) {
 		all := []store.Token{}
 		err := each(t, Tokens, func(k string, r tokenRecord) error {

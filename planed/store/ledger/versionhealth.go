@@ -32,7 +32,7 @@ func healthKeys(machine string, releases []wire.MachineRelease) (keys [][]byte) 
 
 // indexHealth records a change of the versions that a machine reports.
 func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
-	t.trackDepartures(before, after)
+	t.trackLeftFailing(before, after)
 	keys := healthKeys(machine, after)
 	if len(keys) > 1 {
 		t.PrefetchKeys(VersionHealth, keys)
@@ -91,8 +91,8 @@ func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	t.Put(VersionHealth, leftFailingKey(mark.Name), []byte(strings.Join(words, " ")))
 }
 
-// trackDepartures remembers the versions that a machine gives up while failing, and forgets those that pass.
-func (t *tx) trackDepartures(before, after []wire.MachineRelease) {
+// trackLeftFailing remembers the versions that a machine gives up while failing, and forgets those that pass.
+func (t *tx) trackLeftFailing(before, after []wire.MachineRelease) {
 	for _, old := range before {
 		if !slices.ContainsFunc(after, func(has wire.MachineRelease) bool { return has.ReleaseMark == old.ReleaseMark }) {
 			t.setLeftFailing(old.ReleaseMark, releasestate.FailsHealthCheck(old))
@@ -105,18 +105,18 @@ func (t *tx) trackDepartures(before, after []wire.MachineRelease) {
 	}
 }
 
-// heldForHealth returns releasestate.Health.BlocksRollout for a version.
-func (b *batchCache) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
+// isHeldForHealth returns releasestate.Health.BlocksRollout for a version.
+func (b *batchCache) isHeldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}
 
 	health := releasestate.Health{AbandonedFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
-	if health.AnyFailing, err = hasWitness(b, mark, true); err != nil {
+	if health.AnyFailing, err = anyMachineReports(b, mark, true); err != nil {
 		return false, err
 	}
 	if health.BlocksRollout() { // otherwise a passing machine changes nothing
-		health.AnyPassing, err = hasWitness(b, mark, false)
+		health.AnyPassing, err = anyMachineReports(b, mark, false)
 	}
 
 	b.unhealthy[mark] = health.BlocksRollout()
@@ -128,8 +128,8 @@ func isReplaced(r *machine.Row) bool {
 	return replaced
 }
 
-// hasWitness reports whether a machine in service has a version with this result of its check.
-func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
+// anyMachineReports reports whether a machine in service has a version with this result of its check.
+func anyMachineReports(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
 		return has.ReleaseMark == mark && releasestate.FailsHealthCheck(has) == fails
 	}
@@ -140,11 +140,11 @@ func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 		err := t.Scan(VersionHealth, Range{Prefix: healthPrefix(mark, fails)}, func(_, id []byte) error {
 			ids = append(ids, string(id))
 			if len(ids) == limit {
-				return errEnough
+				return errStopScan
 			}
 			return nil
 		})
-		if len(ids) == 0 || (err != nil && !errors.Is(err, errEnough)) {
+		if len(ids) == 0 || (err != nil && !errors.Is(err, errStopScan)) {
 			return false, err
 		}
 

@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// live returns an error if the session or token has ended since the request was authenticated. As a result, a session
+// checkSessionValid returns an error if the session or token has ended since the request was authenticated. As a result, a session
 // cannot change anything after the plane has confirmed a logout, the removal of its key, or the locking or removal of
 // its person.
-func (t *tx) live(d secret.Digest) error {
+func (t *tx) checkSessionValid(d secret.Digest) error {
 	if d.IsZero() {
 		return nil
 	}
@@ -41,17 +41,17 @@ func (t *tx) live(d secret.Digest) error {
 	switch {
 	case err != nil:
 		return err
-	case !ok || p.locked():
+	case !ok || p.isLocked():
 		return store.ErrSessionEnded
 	}
 
 	return nil
 }
 
-// vouched returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
+// checkVouched returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
 // checks the key that signed the request or, for an unsigned request, the key that opened the session. Commands
 // run on the plane's host have no session and need no key.
-func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time) error {
+func (t *tx) checkVouched(session secret.Digest, p rightschange.Proof, now time.Time) error {
 	if session.IsZero() {
 		return nil
 	}
@@ -64,9 +64,9 @@ func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time)
 		return rightschange.ErrUnsigned // tokens and browser sessions cannot make such changes
 	}
 
-	s := rightschange.Signature{Key: r.Key, At: r.CreatedAt, Touched: r.Touched}
+	s := rightschange.Signature{Key: r.Key, SignedAt: r.CreatedAt, Touched: r.Touched}
 	if p.Key != "" {
-		s = rightschange.Signature{Key: p.Key, At: now, Touched: p.Touched}
+		s = rightschange.Signature{Key: p.Key, SignedAt: now, Touched: p.Touched}
 	}
 
 	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
@@ -77,7 +77,7 @@ func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time)
 		return rightschange.ErrUnsigned
 	}
 
-	s.From = k.VouchesAt
+	s.ValidFrom = k.VouchesAt
 	return s.Check(p.NeedsTouch, now)
 }
 
@@ -97,9 +97,9 @@ func (t *tx) appendSigned(p rightschange.Proof, events ...audit.Event) error {
 	return t.Append(events...)
 }
 
-// vouchedFor is like vouched, for a change to a person. Even if the plane requires security keys, a person who
+// checkVouchedChange is like checkVouched, for a change to a person. Even if the plane requires security keys, a person who
 // has none yet can add one by signing with an ordinary key.
-func (t *tx) vouchedFor(c store.PersonChange) error {
+func (t *tx) checkVouchedChange(c store.PersonChange) error {
 	p := c.By.Proof
 	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name && isSecurityKey(*c.AddKey) {
 		ownKeys, err := keysOf(t.Tx, c.Name)
@@ -108,16 +108,16 @@ func (t *tx) vouchedFor(c store.PersonChange) error {
 		}
 		p.NeedsTouch = slices.ContainsFunc(ownKeys, isSecurityKey)
 	}
-	return t.vouched(c.By.Session, p, c.At)
+	return t.checkVouched(c.By.Session, p, c.At)
 }
 
 func isSecurityKey(k store.Key) bool { return strings.HasPrefix(k.Key, "sk-") }
 
-// touched returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
+// checkAdmissionSigner returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
 // unsigned admission, because the API layer decides whether a signature is required.
-func (t *tx) touched(by machine.By, now time.Time) error {
+func (t *tx) checkAdmissionSigner(by machine.Requester, now time.Time) error {
 	if by.Proof.Key == "" {
 		return nil
 	}
-	return t.vouched(by.Session, by.Proof, now)
+	return t.checkVouched(by.Session, by.Proof, now)
 }

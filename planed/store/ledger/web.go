@@ -17,15 +17,15 @@ const (
 	kindWeb  = "web"
 )
 
-// MakeLink stores a one-time link. It replaces the previous link of the same login session.
-func (s *Ledger) MakeLink(ctx context.Context, by machine.By, key string, link secret.Digest, now, expires time.Time) error {
-	return s.doAs(ctx, by.Session, func(t *tx) error {
+// CreateLink stores a one-time link. It replaces the previous link of the same login session.
+func (s *Core) CreateLink(ctx context.Context, by machine.Requester, key string, link secret.Digest, now, expires time.Time) error {
+	return s.updateAs(ctx, by.Session, func(t *tx) error {
 		login := ""
 		if !by.Session.IsZero() {
 			login = by.Session.Hex()
 		}
 
-		void, err := t.surplus(by.Person, 1, func(r sessionRecord) bool { return r.Kind == kindLink && r.Login == login })
+		void, err := t.sessionsToEvict(by.Person, 1, func(r sessionRecord) bool { return r.Kind == kindLink && r.Login == login })
 		if err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func (s *Ledger) MakeLink(ctx context.Context, by machine.By, key string, link s
 }
 
 // replaceSessions deletes the sessions listed in "drop" and stores rec under the digest "add".
-func (s *Ledger) replaceSessions(t *tx, drop []string, add secret.Digest, rec sessionRecord) error {
+func (s *Core) replaceSessions(t *tx, drop []string, add secret.Digest, rec sessionRecord) error {
 	for _, d := range drop {
 		t.Delete(Sessions, []byte(d))
 	}
@@ -65,7 +65,7 @@ func sessionOwner(t Reader, d secret.Digest, kind string, now time.Time) (store.
 	}
 
 	p, ok, err := get[personRecord](t, Persons, r.Person)
-	if !ok || p.locked() {
+	if !ok || p.isLocked() {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 
@@ -77,20 +77,20 @@ func sessionOwner(t Reader, d secret.Digest, kind string, now time.Time) (store.
 }
 
 // LinkOwner returns the name of the person who created a sign-in link.
-func (s *Ledger) LinkOwner(ctx context.Context, link secret.Digest, now time.Time) (string, error) {
+func (s *Core) LinkOwner(ctx context.Context, link secret.Digest, now time.Time) (string, error) {
 	who, err := view(ctx, s, func(t Reader) (store.Principal, error) { return sessionOwner(t, link, kindLink, now) })
 	return who.Person, err
 }
 
-// Browser returns the owner of a browser session.
-func (s *Ledger) Browser(ctx context.Context, session secret.Digest, now time.Time) (store.Principal, error) {
+// BrowserPrincipal returns the owner of a browser session.
+func (s *Core) BrowserPrincipal(ctx context.Context, session secret.Digest, now time.Time) (store.Principal, error) {
 	return view(ctx, s, func(t Reader) (store.Principal, error) { return sessionOwner(t, session, kindWeb, now) })
 }
 
-// SpendLink uses up a link and opens a browser session.
-func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now, expires time.Time) (store.Person, error) {
+// RedeemLink uses up a link and opens a browser session.
+func (s *Core) RedeemLink(ctx context.Context, link, session secret.Digest, now, expires time.Time) (store.Person, error) {
 	var out store.Person
-	err := s.do(ctx, func(t *tx) error {
+	err := s.update(ctx, func(t *tx) error {
 		r, ok, err := get[sessionRecord](t.Tx, Sessions, link.Hex())
 		if err != nil {
 			return err
@@ -103,7 +103,7 @@ func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now
 		if err != nil {
 			return err
 		}
-		if !ok || p.locked() {
+		if !ok || p.isLocked() {
 			return store.ErrNotFound
 		}
 
@@ -121,7 +121,7 @@ func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now
 		}
 
 		out = p.person(r.Person)
-		drop, err := t.surplus(r.Person, maxSessions, func(o sessionRecord) bool { return o.Kind == kindWeb && o.Login == r.Login })
+		drop, err := t.sessionsToEvict(r.Person, maxSessions, func(o sessionRecord) bool { return o.Kind == kindWeb && o.Login == r.Login })
 		if err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 
 func (t *tx) Append(events ...audit.Event) error {
 	for _, e := range events {
-		entry := audit.Link(t.plane.head, e)
-		t.write(auditTable.insert(), t.nextEntry(entry, ledger.EncodeEntry(entry))...)
+		entry := audit.NextEntry(t.plane.head, e)
+		t.execLocked(auditTable.insertSQL(), t.nextEntry(entry, ledger.EncodeEntry(entry))...)
 	}
 	return t.err
 }
@@ -35,17 +35,17 @@ func (t *tx) nextEntry(e wire.AuditEntry, record []byte) args {
 
 // Audit returns the entries that the filter selects, oldest first.
 func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error) {
-	var q search
-	sql := "SELECT entry FROM audit WHERE seq > " + q.number(int64(min(f.After, math.MaxInt64)))
+	var q queryBuilder
+	sql := "SELECT entry FROM audit WHERE seq > " + q.intParam(int64(min(f.After, math.MaxInt64)))
 	if !f.Since.IsZero() {
-		sql += " AND at >= " + q.number(micros(f.Since.Add(time.Microsecond-1)))
+		sql += " AND at >= " + q.intParam(micros(f.Since.Add(time.Microsecond-1)))
 	}
 	if f.Machine != "" {
-		sql += fmt.Sprintf(" AND (subject = %s OR actor = %[1]s)", q.text("machine:"+f.Machine))
+		sql += fmt.Sprintf(" AND (subject = %s OR actor = %[1]s)", q.textParam("machine:"+f.Machine))
 	}
 
 	if sql += " ORDER BY seq"; f.Limit > 0 {
-		sql += " LIMIT " + q.number(int64(f.Limit))
+		sql += " LIMIT " + q.intParam(int64(f.Limit))
 	}
 
 	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
@@ -56,7 +56,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 
 	err := s.run(ctx, m, func(t *tx) error {
 		var record []byte
-		err := t.query(sql, q.in, args{&record}, func() error {
+		err := t.query(sql, q.params, args{&record}, func() error {
 			e, err := ledger.DecodeEntry(record)
 			a.Entries = append(a.Entries, e)
 			return err
@@ -83,7 +83,7 @@ func (s *Store) readPlane(ctx context.Context) (p planeRow, err error) {
 	return p, err
 }
 
-func (t *tx) entry(seq uint64) (record []byte) {
+func (t *tx) readAuditEntry(seq uint64) (record []byte) {
 	t.query(`SELECT entry FROM audit WHERE seq = $1`, args{min(seq, math.MaxInt64)}, args{&record}, nil)
 	return record
 }
@@ -94,11 +94,11 @@ const pruneGroup = 2000
 // PruneAudit implements store.Auditor. It first records the removal, and then removes the entries in groups,
 // oldest first. The log is valid after each group.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := ledger.Result(ctx, s.update, func(t *tx) (first uint64, err error) {
+	first, err := ledger.RunWithResult(ctx, s.update, func(t *tx) (first uint64, err error) {
 		if t.query(`SELECT coalesce(min(seq), 1) FROM audit`, nil, args{&first}, nil); p.Through.Seq < first {
 			return first, nil
 		}
-		event, err := ledger.Pruning(p, first, t.entry(p.Through.Seq))
+		event, err := ledger.PruneEvent(p, first, t.readAuditEntry(p.Through.Seq))
 		if err != nil {
 			return 0, err
 		}
@@ -116,7 +116,7 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 }
 
 func (t *tx) pruneAudit(through uint64) error {
-	record := t.entry(through)
+	record := t.readAuditEntry(through)
 	if record == nil {
 		return nil // another replica has removed the entry
 	}

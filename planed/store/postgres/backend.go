@@ -20,11 +20,11 @@ import (
 // backend implements ledger.Backend.
 type backend struct{ *Store }
 
-// changes tracks what the ledger's operations have done in a transaction.
+// changes tracks what kvstore's operations have done in a transaction.
 type changes struct {
 	wrote      bool          // the current operation has written
-	last       storedMachine // set by the latest call to tx.Machine
-	put        *machine.Row  // the row to write at commit; used only when the ledger lock is not held
+	lastRead   storedMachine // set by the latest call to tx.Machine
+	pendingRow *machine.Row  // the row to write at commit; used only when the ledger lock is not held
 	lazyWrites []queuedLazyWrite
 }
 
@@ -36,8 +36,8 @@ type queuedLazyWrite struct {
 }
 
 var (
-	errNeedsLock = errors.New("the operation needs the ledger lock")
-	errAgain     = errors.New("the transaction group must be retried")
+	errNeedsLock  = errors.New("the operation needs the ledger lock")
+	errRetryGroup = errors.New("the transaction group must be retried")
 )
 
 func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {
@@ -46,7 +46,7 @@ func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {
 
 func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) error {
 	m := viewing
-	m.machine = true
+	m.forMachine = true
 	return b.run(ctx, m, func(t *tx) error { return f(t) })
 }
 
@@ -55,22 +55,22 @@ func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
 }
 
 func (s *Store) update(ctx context.Context, f func(*tx) error) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*answerFor)
+	ctx, cancel := context.WithTimeout(ctx, 2*roundTripTimeout)
 	defer cancel()
-	return s.updates.do(ctx, f)
+	return s.updates.submit(ctx, f)
 }
 
 // UpdateMachine first tries f without the ledger lock.
 func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
-	err := b.run(ctx, mode{machine: true}, func(t *tx) error {
+	err := b.run(ctx, txMode{forMachine: true}, func(t *tx) error {
 		if f(t) != nil { // without the lock, f may have failed because its reads were inconsistent
 			return errNeedsLock
 		}
 
 		written := true
-		if t.put != nil {
-			t.limit()
-			t.writeMachine(t.put).Exec(func(tag pgconn.CommandTag) error {
+		if t.pendingRow != nil {
+			t.queueTimeouts()
+			t.writeMachine(t.pendingRow).Exec(func(tag pgconn.CommandTag) error {
 				written = tag.RowsAffected() == 1
 				return nil
 			})
@@ -94,9 +94,9 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 // and retries the group without that operation.
 func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error {
 	var done *tx
-	err := errAgain
-	for errors.Is(err, errAgain) {
-		err = s.locked(ctx, locking, func(t *tx) error {
+	err := errRetryGroup
+	for errors.Is(err, errRetryGroup) {
+		err = s.runLocked(ctx, locking, func(t *tx) error {
 			done = t
 			for i, j := range group {
 				t.wrote = false
@@ -104,7 +104,7 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 				if j.err = j.work(t); j.err != nil && t.wrote && t.err == nil {
 					j.err = fmt.Errorf("%w: %s", store.ErrStorage, j.err)
 					group = slices.Concat(group[:i], group[i+1:])
-					return errAgain
+					return errRetryGroup
 				}
 			}
 			return t.err
@@ -112,15 +112,15 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 	}
 	if err == nil {
 		s.uses.addLazyWrites(done.lazyWrites)
-		s.status.saw(done.plane)
+		s.status.setPlaneRow(done.plane)
 	}
 
-	s.status.wrote(&s.status.commit, err)
+	s.status.recordAttempt(&s.status.lastCommit, err)
 	return err
 }
 
-// locked is like run, for a mode that takes the ledger lock. f can change t.plane.
-func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
+// runLocked is like run, for a mode that takes the ledger lock. f can change t.plane.
+func (s *Store) runLocked(ctx context.Context, m txMode, f func(*tx) error) error {
 	return s.run(ctx, m, func(t *tx) error {
 		if t.send() != nil {
 			return t.err
@@ -140,9 +140,9 @@ func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
 	})
 }
 
-// write queues a statement that needs the ledger lock.
-func (t *tx) write(sql string, in ...any) error {
-	if t.wrote = true; !t.mode.lock {
+// execLocked queues a statement that needs the ledger lock.
+func (t *tx) execLocked(sql string, in ...any) error {
+	if t.wrote = true; !t.mode.takesLock {
 		t.err = cmp.Or(t.err, errNeedsLock)
 	}
 	if t.queue.Len() >= 1000 { // send now, because a larger batch might exceed the round-trip timeout
@@ -158,7 +158,7 @@ func (t *tx) WriteLazily(id string, lazy ledger.LazyWrite, at time.Time) {
 }
 
 func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
-	records := t.cache.records(table)
+	records := t.cache.forTable(table)
 	value, known := records.get(key)
 	if known {
 		return value
@@ -169,14 +169,14 @@ func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
 }
 
 func (t *tx) Put(table ledger.Table, key, value []byte) error {
-	t.cache.records(table).set(key, notNull(value))
-	return t.write(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
+	t.cache.forTable(table).set(key, notNull(value))
+	return t.execLocked(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
 		table, key, notNull(value))
 }
 
 func (t *tx) Delete(table ledger.Table, key []byte) error {
-	t.cache.records(table).set(key, nil)
-	return t.write(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
+	t.cache.forTable(table).set(key, nil)
+	return t.execLocked(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
 }
 
 func notNull(b []byte) []byte {
@@ -186,18 +186,18 @@ func notNull(b []byte) []byte {
 	return b
 }
 
-// beyond returns a key above all keys that start with prefix. The byte after a prefix is never 0xff, because
+// prefixEnd returns a key above all keys that start with prefix. The byte after a prefix is never 0xff, because
 // keys are UTF-8 text or numbers far below 2^63.
-func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
+func prefixEnd(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 
 // Scan fetches a whole page of records before it calls f, so that f can run its own queries on the connection.
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
 	const perPage = 512
-	if done, err := t.cache.records(table).scan(r, f); done {
+	if done, err := t.cache.forTable(table).scan(r, f); done {
 		return err
 	}
 
-	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"
+	from, to, direction := notNull(r.Prefix), prefixEnd(r.Prefix), "ASC"
 	if r.Before != nil {
 		to, direction = r.Before, "DESC"
 	}
@@ -233,15 +233,15 @@ func (t *tx) Counter(table ledger.Table) (n uint64) {
 
 const setCounter = `INSERT INTO counter (name, n) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = excluded.n`
 
-func (t *tx) SetCounter(table ledger.Table, n uint64) { t.write(setCounter, table, n) }
+func (t *tx) SetCounter(table ledger.Table, n uint64) { t.execLocked(setCounter, table, n) }
 
-func (t *tx) Requeue(machine string, q ledger.Queued) {
-	t.write(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.Announce)
+func (t *tx) SetQueueSummary(machine string, q ledger.QueueSummary) {
+	t.execLocked(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.Announce)
 }
 
-func (t *tx) Hold(submitter string, size int64) {
+func (t *tx) AdjustUsage(submitter string, size int64) {
 	t.cache.usage.add(submitter, size)
-	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`,
+	t.execLocked(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`,
 		[]byte(submitter), size)
 }
 
@@ -250,21 +250,21 @@ func (t *tx) Usage(submitter string) (h order.Usage) {
 		return usage.Usage
 	}
 	t.query(`SELECT coalesce(sum(size), 0)::bigint, coalesce(sum(size) FILTER (WHERE submitter = $1), 0)::bigint FROM held`,
-		args{[]byte(submitter)}, args{&h.Plane, &h.Submitter}, nil)
-	t.cache.usage = &usageOf{h, submitter}
+		args{[]byte(submitter)}, args{&h.PlaneBytes, &h.SubmitterBytes}, nil)
+	t.cache.usage = &submitterUsage{h, submitter}
 	return h
 }
 
-func (t *tx) Renew(number uint64, at time.Time) {
-	delete(t.cache.renewed, number)
+func (t *tx) SetRenewedAt(number uint64, at time.Time) {
+	delete(t.cache.renewedAt, number)
 	if at.IsZero() {
-		t.write(`DELETE FROM renewal WHERE number = $1`, number)
+		t.execLocked(`DELETE FROM renewal WHERE number = $1`, number)
 		return
 	}
 	t.exec(`INSERT INTO renewal (number, at) VALUES ($1, $2) ON CONFLICT (number) DO UPDATE SET at = excluded.at`, number, micros(at))
 }
 
-func (t *tx) Renewed(number uint64) time.Time {
+func (t *tx) RenewedAt(number uint64) time.Time {
 	t.PrefetchRenewals([]uint64{number})
-	return timeOf(t.cache.renewed[number])
+	return timeOf(t.cache.renewedAt[number])
 }

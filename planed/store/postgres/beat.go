@@ -12,64 +12,64 @@ import (
 )
 
 // The plane is up while any replica can record check-ins. Each such replica writes a heartbeat to the "epoch"
-// table. A gap of more than outageAfter between two heartbeats is an outage, and begins a new machine.Epoch
+// table. A gap of more than outageThreshold between two heartbeats is an outage, and begins a new machine.Epoch
 // (R19).
 //
 // The database clock is used only to measure that gap, so it need not be set correctly. If it jumps, the plane
 // records a false outage, which cannot make a machine look absent. All other times come from the replicas.
 const (
 	heartbeatInterval = 500 * time.Millisecond
-	outageAfter       = 2 * time.Second
+	outageThreshold   = 2 * time.Second
 )
 
-// status is what a replica last learned about the database. It may be stale, so it is never used to deny access.
-type status struct {
+// dbStatus is what a replica last learned about the database. It may be stale, so it is never used to deny access.
+type dbStatus struct {
 	sync.Mutex
-	epoch                       epochRow
-	learned                     time.Time // when the last heartbeat succeeded, on the real clock
-	clock                       time.Time // Options.Now at that moment
-	policy                      machine.Policy
-	serving                     func() bool // see SetServing; nil means always
-	plane                       planeRow
-	changed                     chan struct{} // closed when plane.head changes
-	beat, lastHotUpdate, commit outcome
-	stats                       store.Stats
-	sized                       time.Time // when stats.SizeBytes was read
+	epoch                                    epochRow
+	heartbeatAt                              time.Time // when the last heartbeat succeeded, on the real clock
+	clockAtHeartbeat                         time.Time // Options.Now at that moment
+	policy                                   machine.Policy
+	isServing                                func() bool // see SetServing; nil means always
+	plane                                    planeRow
+	auditChanged                             chan struct{} // closed when plane.head changes
+	lastHeartbeat, lastHotUpdate, lastCommit attemptResult
+	stats                                    store.Stats
+	sizeReadAt                               time.Time // when stats.SizeBytes was read
 }
 
-// outcome is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
-type outcome struct {
+// attemptResult is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
+type attemptResult struct {
 	err error
 	at  time.Time
 }
 
-// recent returns the error of the last attempt, or nil if that attempt is more than a few seconds old. Errors
+// recentErr returns the error of the last attempt, or nil if that attempt is more than a few seconds old. Errors
 // expire so that an idle replica does not keep reporting an old failure.
-func (o outcome) recent() error {
-	if time.Since(o.at) > answerFor+time.Second {
+func (o attemptResult) recentErr() error {
+	if time.Since(o.at) > roundTripTimeout+time.Second {
 		return nil
 	}
 	return o.err
 }
 
-func (st *status) wrote(o *outcome, err error) {
+func (st *dbStatus) recordAttempt(o *attemptResult, err error) {
 	st.Lock()
 	defer st.Unlock()
-	*o = outcome{err, time.Now()}
+	*o = attemptResult{err, time.Now()}
 }
 
-func (st *status) reachable() error {
+func (st *dbStatus) heartbeatErr() error {
 	st.Lock()
 	defer st.Unlock()
-	return st.beat.err
+	return st.lastHeartbeat.err
 }
 
-func (st *status) saw(p planeRow) {
+func (st *dbStatus) setPlaneRow(p planeRow) {
 	st.Lock()
 	defer st.Unlock()
 	if p.head != st.plane.head {
-		close(st.changed)
-		st.changed = make(chan struct{})
+		close(st.auditChanged)
+		st.auditChanged = make(chan struct{})
 	}
 	st.plane = p
 }
@@ -77,8 +77,8 @@ func (st *status) saw(p planeRow) {
 // epochRow is the row of the "epoch" table.
 type epochRow struct{ beat, alive, opened, down int64 }
 
-// reopened returns a copy of e that records an outage ending now.
-func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
+// afterOutage returns a copy of e that records an outage ending now.
+func (e epochRow) afterOutage(now time.Time, silence time.Duration) epochRow {
 	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
 		// The plane was up too briefly for every machine to send a check-in, so merge this outage with the previous
 		// one.
@@ -90,9 +90,9 @@ func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
 	return e
 }
 
-// jumped reports whether this replica's clock has jumped since the last heartbeat.
-func (st *status) jumped(now time.Time) bool {
-	return !st.clock.IsZero() && !machine.Epoch{}.After(st.clock, now).Opened.IsZero()
+// clockJumped reports whether this replica's clock has jumped since the last heartbeat.
+func (st *dbStatus) clockJumped(now time.Time) bool {
+	return !st.clockAtHeartbeat.IsZero() && !machine.Epoch{}.AfterClockJump(st.clockAtHeartbeat, now).OpenedAt.IsZero()
 }
 
 // readEpoch returns the row in the "epoch" table and the database's current time.
@@ -102,37 +102,37 @@ func (t *tx) readEpoch() (e epochRow, clock int64) {
 	return e, micros(now)
 }
 
-// over reports whether the last heartbeat is so old that the plane is down.
-func (e epochRow) over(clock int64) bool {
-	return timeOf(clock).Sub(timeOf(e.beat)).Abs() > outageAfter
+// isStale reports whether the last heartbeat is so old that the plane is down.
+func (e epochRow) isStale(clock int64) bool {
+	return timeOf(clock).Sub(timeOf(e.beat)).Abs() > outageThreshold
 }
 
-// beat writes a heartbeat, and reads what the other replicas have changed.
-func (s *Store) beat(ctx context.Context) error {
+// heartbeat writes a heartbeat, and reads what the other replicas have changed.
+func (s *Store) heartbeat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
-	policy, jumped := st.policy, st.jumped(s.opts.Now())
-	deaf := st.lastHotUpdate.recent() != nil || (st.serving != nil && !st.serving())
-	blocked := slices.ContainsFunc([]outcome{st.beat, st.lastHotUpdate, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
+	policy, jumped := st.policy, st.clockJumped(s.opts.Now())
+	deaf := st.lastHotUpdate.recentErr() != nil || (st.isServing != nil && !st.isServing())
+	blocked := slices.ContainsFunc([]attemptResult{st.lastHeartbeat, st.lastHotUpdate, st.lastCommit}, func(o attemptResult) bool { return hasCode(o.recentErr(), "57014") })
 	st.Unlock()
 
 	if blocked { // a statement ran out of time
-		s.evict(ctx)
+		s.terminateFrozenConns(ctx)
 	}
 
 	err := s.run(ctx, checkInMode, func(t *tx) error {
 		learned := time.Now()
 		e, clock := t.readEpoch()
 		now := s.opts.Now()
-		if e.over(clock) || jumped {
-			e = e.reopened(now, policy.Silence())
+		if e.isStale(clock) || jumped {
+			e = e.afterOutage(now, policy.AbsenceTimeout())
 		}
 
 		e.alive = micros(now)
 		if !deaf { // the plane counts as up only if a replica can record check-ins
 			// The UPDATE below changes nothing if another replica wrote a heartbeat first, unless this replica's
 			// clock has jumped. The other replica has already recorded any outage.
-			t.limit()
+			t.queueTimeouts()
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)
 		}
@@ -141,15 +141,15 @@ func (s *Store) beat(ctx context.Context) error {
 			return t.err
 		}
 
-		st.saw(t.plane)
+		st.setPlaneRow(t.plane)
 		st.Lock()
 		defer st.Unlock()
 
-		st.epoch, st.learned, st.clock = e, learned, now
+		st.epoch, st.heartbeatAt, st.clockAtHeartbeat = e, learned, now
 		return nil
 	})
 
-	st.wrote(&st.beat, err)
+	st.recordAttempt(&st.lastHeartbeat, err)
 	return err
 }
 
@@ -166,7 +166,7 @@ func (s *Store) SetPolicy(p machine.Policy) {
 func (s *Store) SetServing(serving func() bool) {
 	s.status.Lock()
 	defer s.status.Unlock()
-	s.status.serving = serving
+	s.status.isServing = serving
 }
 
 // Epoch returns the last outage of the whole plane. If there is no recent heartbeat, it reports an outage that
@@ -176,10 +176,10 @@ func (s *Store) Epoch() machine.Epoch {
 	st.Lock()
 	defer st.Unlock()
 	e := st.epoch
-	if time.Since(st.learned) > outageAfter || st.jumped(now) {
-		e = e.reopened(now, st.policy.Silence())
+	if time.Since(st.heartbeatAt) > outageThreshold || st.clockJumped(now) {
+		e = e.afterOutage(now, st.policy.AbsenceTimeout())
 	}
-	return machine.Epoch{Opened: timeOf(e.opened), Alive: timeOf(e.down)}
+	return machine.Epoch{OpenedAt: timeOf(e.opened), LastAliveAt: timeOf(e.down)}
 }
 
 // Ping implements store.Replicas. It returns an error if the last heartbeat failed, or if recording check-ins has
@@ -187,7 +187,7 @@ func (s *Store) Epoch() machine.Epoch {
 func (s *Store) Ping(context.Context) error {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return cmp.Or(s.status.beat.err, s.status.lastHotUpdate.recent())
+	return cmp.Or(s.status.lastHeartbeat.err, s.status.lastHotUpdate.recentErr())
 }
 
 // CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.
@@ -201,5 +201,5 @@ func (s *Store) CountMachines() int {
 func (s *Store) AuditChanged() <-chan struct{} {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return s.status.changed
+	return s.status.auditChanged
 }

@@ -12,46 +12,46 @@ import (
 // trips. It cannot be outdated in a snapshot, or while the operation holds the ledger lock, which every write to a
 // record takes. A renewal needs no lock, so one that arrives during the operation counts as arriving after it.
 type cache struct {
-	tables  map[ledger.Table]*records
-	renewed map[uint64]int64
-	usage   *usageOf
+	tables    map[ledger.Table]*tableCache
+	renewedAt map[uint64]int64
+	usage     *submitterUsage
 }
 
-// records is the known part of one table.
-type records struct {
+// tableCache is the known part of one table.
+type tableCache struct {
 	values map[string][]byte // nil means that the record does not exist
 	// prefixes has the keys under each prefix that was read in full. The keys of deleted records can remain.
 	prefixes map[string]map[string]bool
 }
 
-// usageOf is a result of tx.Usage.
-type usageOf struct {
+// submitterUsage is a result of tx.Usage.
+type submitterUsage struct {
 	order.Usage
 	submitter string
 }
 
-func (h *usageOf) add(submitter string, size int64) {
+func (h *submitterUsage) add(submitter string, size int64) {
 	if h == nil {
 		return
 	}
-	h.Plane += size
+	h.PlaneBytes += size
 	if submitter == h.submitter {
-		h.Submitter += size
+		h.SubmitterBytes += size
 	}
 }
 
-func (c *cache) records(table ledger.Table) *records {
+func (c *cache) forTable(table ledger.Table) *tableCache {
 	if c.tables == nil {
-		c.tables = map[ledger.Table]*records{}
+		c.tables = map[ledger.Table]*tableCache{}
 	}
 	if c.tables[table] == nil {
-		c.tables[table] = &records{values: map[string][]byte{}, prefixes: map[string]map[string]bool{}}
+		c.tables[table] = &tableCache{values: map[string][]byte{}, prefixes: map[string]map[string]bool{}}
 	}
 	return c.tables[table]
 }
 
-// covering returns the key sets of the known prefixes of a key.
-func (r *records) covering(key []byte) (sets []map[string]bool) {
+// prefixSetsFor returns the key sets of the known prefixes of a key.
+func (r *tableCache) prefixSetsFor(key []byte) (sets []map[string]bool) {
 	for n := 1; n <= len(key) && len(r.prefixes) > 0; n++ {
 		if set := r.prefixes[string(key[:n])]; set != nil {
 			sets = append(sets, set)
@@ -60,20 +60,20 @@ func (r *records) covering(key []byte) (sets []map[string]bool) {
 	return sets
 }
 
-func (r *records) get(key []byte) (value []byte, known bool) {
+func (r *tableCache) get(key []byte) (value []byte, known bool) {
 	value, known = r.values[string(key)]
-	return value, known || len(r.covering(key)) > 0
+	return value, known || len(r.prefixSetsFor(key)) > 0
 }
 
-func (r *records) set(key, value []byte) {
+func (r *tableCache) set(key, value []byte) {
 	r.values[string(key)] = value
-	for _, set := range r.covering(key) {
+	for _, set := range r.prefixSetsFor(key) {
 		set[string(key)] = true
 	}
 }
 
 // scan does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
-func (r *records) scan(in ledger.Range, f func(key, value []byte) error) (done bool, err error) {
+func (r *tableCache) scan(in ledger.Range, f func(key, value []byte) error) (done bool, err error) {
 	set := r.prefixes[string(in.Prefix)]
 	if set == nil {
 		return false, nil
@@ -96,7 +96,7 @@ func (r *records) scan(in ledger.Range, f func(key, value []byte) error) (done b
 // while the table is small, and keep using the cached plan after it has grown.
 
 func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
-	records := t.cache.records(table)
+	records := t.cache.forTable(table)
 	var unknown [][]byte
 	for _, key := range keys {
 		if _, known := records.get(key); !known {
@@ -119,11 +119,11 @@ func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
 }
 
 func (t *tx) PrefetchPrefixes(table ledger.Table, prefixes [][]byte) {
-	records := t.cache.records(table)
+	records := t.cache.forTable(table)
 	var from, to [][]byte
 	for _, prefix := range prefixes {
 		if len(prefix) > 0 && records.prefixes[string(prefix)] == nil {
-			from, to = append(from, prefix), append(to, beyond(prefix))
+			from, to = append(from, prefix), append(to, prefixEnd(prefix))
 			records.prefixes[string(prefix)] = map[string]bool{}
 		}
 	}
@@ -142,15 +142,15 @@ func (t *tx) PrefetchPrefixes(table ledger.Table, prefixes [][]byte) {
 }
 
 func (t *tx) PrefetchRenewals(numbers []uint64) {
-	if t.cache.renewed == nil {
-		t.cache.renewed = map[uint64]int64{}
+	if t.cache.renewedAt == nil {
+		t.cache.renewedAt = map[uint64]int64{}
 	}
 
 	var unknown []int64
 	for _, number := range numbers {
-		if _, known := t.cache.renewed[number]; !known {
+		if _, known := t.cache.renewedAt[number]; !known {
 			unknown = append(unknown, int64(number))
-			t.cache.renewed[number] = 0
+			t.cache.renewedAt[number] = 0
 		}
 	}
 
@@ -162,7 +162,7 @@ func (t *tx) PrefetchRenewals(numbers []uint64) {
 	var at int64
 	t.query(`SELECT q.number, r.at FROM unnest($1::bigint[]) AS q (number),
 		LATERAL (SELECT at FROM renewal WHERE number = q.number LIMIT 1) r`, args{unknown}, args{&number, &at}, func() error {
-		t.cache.renewed[number] = at
+		t.cache.renewedAt[number] = at
 		return nil
 	})
 }

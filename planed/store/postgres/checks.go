@@ -30,7 +30,7 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*l
 		f(new(ledger.Hot))
 		return nil
 	}
-	return b.hotUpdates.do(context.Background(), &hotUpdate{queuedLazyWrite{id: id, at: at}, f})
+	return b.hotUpdates.submit(context.Background(), &hotUpdate{queuedLazyWrite{id: id, at: at}, f})
 }
 
 // CheckIn authenticates and records a check-in.
@@ -41,7 +41,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 		if out, lazy, done, refusal = h.CheckIn(&c); !done {
 			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
 			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
-			lazy.UpdatesLastCheckIn = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
+			lazy.UpdatesLastCheckIn = !h.Sequence.ObserveLate(c.Header.Instance, c.Header.Seq)
 		}
 		return lazy
 	})
@@ -52,10 +52,10 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 	return s.ApplyCheckIn(ctx, c, out)
 }
 
-// Known implements store.Machines. If the database fails, Known returns true, so that nobody is refused wrongly.
-func (s *Store) Known(id string, by machine.Proof) (known bool) {
+// KnowsCredential implements store.Machines. If the database fails, KnowsCredential returns true, so that nobody is refused wrongly.
+func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) (known bool) {
 	err := backend{s}.UpdateHot(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.LazyWrite {
-		known = by.Judge(&h.Credential) != machinecred.Unknown
+		known = by.Validity(&h.Credential) != machinecred.Unknown
 		return ledger.LazyWrite{}
 	})
 	return known || err != nil
@@ -65,14 +65,14 @@ func (s *Store) Known(id string, by machine.Proof) (known bool) {
 // concurrently.
 func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) error {
 	slices.SortStableFunc(group, func(a, b *job[*hotUpdate]) int { return strings.Compare(a.work.id, b.work.id) })
-	for n := 0; n < attempts && len(group) > 0; n++ {
+	for n := 0; n < maxAttempts && len(group) > 0; n++ {
 		var lost map[string]bool
 		err := s.run(ctx, checkInMode, func(t *tx) (err error) {
 			lost, err = t.applyHotUpdates(group)
 			return err
 		})
 
-		if s.status.wrote(&s.status.lastHotUpdate, err); err != nil {
+		if s.status.recordAttempt(&s.status.lastHotUpdate, err); err != nil {
 			return err
 		}
 
@@ -94,14 +94,14 @@ func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) err
 // hotRow holds one machine's state while tx.applyHotUpdates runs.
 type hotRow struct {
 	ledger.Hot
-	turn, heard int64
-	pulse       []byte // the value read from the database; nil for an unknown machine
-	touched     bool   // the "heard" field has changed
+	turn, heard  int64
+	pulse        []byte // the value read from the database; nil for an unknown machine
+	heardChanged bool   // the "heard" field has changed
 }
 
-// byIndex disables sequential scans. The server would otherwise choose one while the tables are small, and keep
+// disableSeqScan disables sequential scans. The server would otherwise choose one while the tables are small, and keep
 // using the cached plan after they have grown.
-const byIndex = `SELECT set_config('enable_seqscan', 'off', true)`
+const disableSeqScan = `SELECT set_config('enable_seqscan', 'off', true)`
 
 // applyHotUpdates runs a group of updates, which must be sorted by machine ID, and writes the rows that changed. It returns
 // the IDs of the machines whose results must be discarded because of a conflict or a damaged row.
@@ -117,7 +117,7 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 	var n int64
 	var read hotRow
 	var summary pgtype.DriverBytes
-	t.exec(byIndex)
+	t.exec(disableSeqScan)
 
 	err = t.query(`SELECT q.n, m.summary, m.announce, s.turn, s.heard, s.pulse FROM unnest($1::bytea[]) WITH ORDINALITY AS q (id, n),
 		LATERAL (SELECT summary, announce FROM machine WHERE id = q.id LIMIT 1) m,
@@ -141,7 +141,7 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 			i++
 		}
 		if v.lazy = v.f(&rows[i].Hot); v.lazy.UpdatesLastCheckIn {
-			rows[i].heard, rows[i].touched = micros(v.at), true
+			rows[i].heard, rows[i].heardChanged = micros(v.at), true
 		}
 	}
 
@@ -155,7 +155,7 @@ func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error 
 	var turns, times []int64
 	for i := range rows {
 		r := &rows[i]
-		if pulse := r.Pulse(); r.pulse != nil && (r.touched || !bytes.Equal(pulse, r.pulse)) {
+		if pulse := r.Pulse(); r.pulse != nil && (r.heardChanged || !bytes.Equal(pulse, r.pulse)) {
 			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.turn), append(times, r.heard)
 			lost[string(ids[i])] = true
 		}
@@ -165,8 +165,8 @@ func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error 
 		return nil
 	}
 
-	t.limit()
-	t.exec(byIndex + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
+	t.queueTimeouts()
+	t.exec(disableSeqScan + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
 	var id pgtype.DriverBytes
 
 	return t.query(`UPDATE seen SET turn = seen.turn + 1, heard = q.heard, pulse = q.pulse

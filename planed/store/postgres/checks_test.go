@@ -37,7 +37,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
 		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
-		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
 	must(t, s.Import(t.Context(), rows, nil))
@@ -46,9 +46,9 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 
 func (b *box) checkIn(s *Store, at time.Time) (machinecred.Validity, error) {
 	b.seq++
-	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, LastMark: b.mark}, Digest: [16]byte{b.body}, At: at}
-	rand.Read(c.Given[:])
-	b.mark = string(c.Given[:])
+	c := machine.CheckIn{Presented: machine.Bearer(b.key), Header: wire.CheckHeader{Instance: b.run, Seq: b.seq, LastMark: b.mark}, BodyDigest: [16]byte{b.body}, At: at}
+	rand.Read(c.NextMark[:])
+	b.mark = string(c.NextMark[:])
 	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
 	return did.Validity, err
@@ -109,7 +109,7 @@ func TestReplicasShareTheCreditOfMachine(t *testing.T) {
 	for i := range 8 {
 		wg.Go(func() {
 			for range 100 {
-				if _, err := s[i%2].Material(t.Context(), b.id, machine.Bearer(b.key), now, time.Minute); err == nil {
+				if _, err := s[i%2].AuthenticateFetch(t.Context(), b.id, machine.Bearer(b.key), now, time.Minute); err == nil {
 					granted.Add(1)
 				}
 			}
@@ -164,7 +164,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	outage := func(d time.Duration) {
 		sql(t, db, "UPDATE epoch SET beat = 0")
 		clock.Advance(d)
-		must(t, s.beat(t.Context()))
+		must(t, s.heartbeat(t.Context()))
 	}
 
 	want := func(presence string) {

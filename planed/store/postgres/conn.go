@@ -19,21 +19,21 @@ import (
 )
 
 const (
-	connectFor = 3 * time.Second // timeout for each host in the connection string
-	answerFor  = 5 * time.Second // timeout for getting a connection, and for one round trip
-	attempts   = 8               // maximum number of tries when transactions conflict
+	connectTimeout   = 3 * time.Second // timeout for each host in the connection string
+	roundTripTimeout = 5 * time.Second // timeout for getting a connection, and for one round trip
+	maxAttempts      = 8               // maximum number of tries when transactions conflict
 )
 
-// mode holds the transaction, timeout and pool options for Store.run.
-type mode struct {
+// txMode holds the transaction, timeout and pool options for Store.run.
+type txMode struct {
 	begin          string        // the BEGIN statement; if empty, each round trip is its own transaction
-	limit          time.Duration // timeout for one round trip; 0 means answerFor
-	idle           time.Duration // how long the server waits for the next statement; 0 means 2 s
+	timeout        time.Duration // timeout for one round trip; 0 means roundTripTimeout
+	idleTimeout    time.Duration // how long the server waits for the next statement; 0 means 2 s
 	useCheckInPool bool          // use Store.checkInPool
-	machine        bool          // the work serves a request from a machine
-	lock           bool          // take the ledger lock
-	unguarded      bool          // skip the initial check of the "plane" table (see tx.start)
-	once           bool          // do not run again after a conflict
+	forMachine     bool          // the work serves a request from a machine
+	takesLock      bool          // take the ledger lock
+	unguarded      bool          // skip the initial check of the "plane" table (see tx.queueGuards)
+	noRetry        bool          // do not run again after a conflict
 }
 
 const (
@@ -42,14 +42,14 @@ const (
 )
 
 var (
-	reading     = mode{}
-	checkInMode = mode{useCheckInPool: true}
-	unguarded   = mode{unguarded: true}
-	viewing     = mode{begin: beginRead, idle: answerFor, once: true}
-	scanning    = mode{begin: beginRead, limit: 30 * time.Second, idle: answerFor, once: true}
-	dumping     = mode{begin: beginRead, limit: time.Hour, idle: 5 * time.Minute, once: true}
-	writing     = mode{begin: beginWrite}
-	locking     = mode{begin: beginWrite, lock: true}
+	reading     = txMode{}
+	checkInMode = txMode{useCheckInPool: true}
+	unguarded   = txMode{unguarded: true}
+	viewing     = txMode{begin: beginRead, idleTimeout: roundTripTimeout, noRetry: true}
+	scanning    = txMode{begin: beginRead, timeout: 30 * time.Second, idleTimeout: roundTripTimeout, noRetry: true}
+	dumping     = txMode{begin: beginRead, timeout: time.Hour, idleTimeout: 5 * time.Minute, noRetry: true}
+	writing     = txMode{begin: beginWrite}
+	locking     = txMode{begin: beginWrite, takesLock: true}
 )
 
 // args holds a statement's parameters, or the pointers that its result columns are scanned into.
@@ -61,7 +61,7 @@ type tx struct {
 	s     *Store
 	ctx   context.Context
 	conn  *pgx.Conn
-	mode  mode
+	mode  txMode
 	queue *pgx.Batch
 	err   error
 	plane planeRow // known after the first round trip
@@ -77,13 +77,13 @@ type planeRow struct {
 }
 
 // run calls f and commits. It returns the first database error, if any, and otherwise the error from f.
-func (s *Store) run(ctx context.Context, m mode, f func(*tx) error) error {
-	return retry(m.once, func() error {
+func (s *Store) run(ctx context.Context, m txMode, f func(*tx) error) error {
+	return retry(m.noRetry, func() error {
 		return s.withConn(ctx, m, func(t *tx) error {
 			if m.begin != "" {
 				t.exec(m.begin)
 			}
-			t.start()
+			t.queueGuards()
 			if err := f(t); err != nil {
 				return cmp.Or(t.err, err)
 			}
@@ -97,35 +97,35 @@ func (s *Store) run(ctx context.Context, m mode, f func(*tx) error) error {
 
 func retry(once bool, f func() error) error {
 	for n, start := 1, time.Now(); ; n++ {
-		if err := f(); once || n == attempts || !conflict(err) || time.Since(start) > answerFor {
+		if err := f(); once || n == maxAttempts || !isConflict(err) || time.Since(start) > roundTripTimeout {
 			return err
 		}
-		time.Sleep(rand.N(backoff.Doubled(time.Millisecond, n, answerFor)))
+		time.Sleep(rand.N(backoff.Doubled(time.Millisecond, n, roundTripTimeout)))
 	}
 }
 
 // poolFor returns the connection pool for a mode. If the mode may use only part of the pool, it also returns the
 // semaphore that enforces this limit. The limit keeps connections free for urgent changes, such as locking a
 // person, during slow queries and bursts of machine requests (R19).
-func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct{}) {
+func (s *Store) poolFor(ctx context.Context, m txMode) (*pgxpool.Pool, chan struct{}) {
 	switch {
-	case m.lock:
-		return s.writer, nil
+	case m.takesLock:
+		return s.writerPool, nil
 	// An urgent call also uses the pool for check-ins, unless it has its own timeout, which marks it as a slow query.
-	case m.useCheckInPool || (store.IsUrgent(ctx) && m.limit == 0):
+	case m.useCheckInPool || (store.IsUrgent(ctx) && m.timeout == 0):
 		return s.checkInPool, nil
-	case m.machine:
-		return s.pool, s.forMachines
-	case m.limit > answerFor:
-		return s.pool, s.forScans
+	case m.forMachine:
+		return s.pool, s.machineSem
+	case m.timeout > roundTripTimeout:
+		return s.pool, s.scanSem
 	}
 
 	return s.pool, nil
 }
 
 // withConn lends a connection to f, and rolls back an unfinished transaction.
-func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
-	wait, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
+func (s *Store) withConn(ctx context.Context, m txMode, f func(*tx) error) error {
+	wait, cancel := context.WithTimeout(ctx, s.opts.timeoutFor(roundTripTimeout))
 	defer cancel()
 
 	pool, share := s.poolFor(ctx, m)
@@ -142,25 +142,25 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	if err != nil && wait.Err() != nil {
 		return errNoConnection
 	} else if err != nil {
-		return failed(err)
+		return wrapDBError(err)
 	}
 	defer c.Release()
 
 	// Keep running if the caller cancels ctx, because cancelling a statement closes the database connection.
-	if m.limit == 0 {
-		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
+	if m.timeout == 0 {
+		m.timeout, ctx = roundTripTimeout, context.WithoutCancel(ctx)
 	}
 
-	m.limit, m.idle = s.opts.allow(m.limit), s.opts.allow(m.idle)
+	m.timeout, m.idleTimeout = s.opts.timeoutFor(m.timeout), s.opts.timeoutFor(m.idleTimeout)
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
-	if f, ok := errors.AsType[*failure](err); ok && f.lost {
+	if f, ok := errors.AsType[*dbError](err); ok && f.connLost {
 		// Close the connection ourselves. The pool would wait for the server before it frees the connection's slot.
 		c.Hijack().PgConn().Conn().Close()
 		s.pool.Reset()
 		s.checkInPool.Reset()
-		s.writer.Reset()
+		s.writerPool.Reset()
 	} else if !c.Conn().IsClosed() && c.Conn().PgConn().TxStatus() != 'I' {
-		ctx, cancel := context.WithTimeout(ctx, answerFor)
+		ctx, cancel := context.WithTimeout(ctx, roundTripTimeout)
 		defer cancel()
 		c.Exec(ctx, `ROLLBACK`) // ignore the error: if ROLLBACK fails, Release closes the connection
 	}
@@ -168,39 +168,39 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	return err
 }
 
-// outdated returns an SQL condition that is true on a server that may have missed changes.
-func (s *Store) outdated() string {
+// outdatedCondition returns an SQL condition that is true on a server that may have missed changes.
+func (s *Store) outdatedCondition() string {
 	if s.opts.Offline {
 		return `pg_is_in_recovery()`
 	}
 	return `current_setting('transaction_read_only') = 'on'`
 }
 
-// validate refuses a standby, so that pgx tries the next host of the connection string.
-func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
-	r := c.ExecParams(ctx, `SELECT 1 WHERE `+s.outdated(), nil, nil, nil, nil).Read()
+// rejectStandby refuses a standby, so that pgx tries the next host of the connection string.
+func (s *Store) rejectStandby(ctx context.Context, c *pgconn.PgConn) error {
+	r := c.ExecParams(ctx, `SELECT 1 WHERE `+s.outdatedCondition(), nil, nil, nil, nil).Read()
 	if r.Err == nil && len(r.Rows) > 0 {
-		return &failure{cause: errReadOnly}
+		return &dbError{cause: errReadOnly}
 	}
 	return r.Err
 }
 
-// limit queues a statement that sets the server's timeouts for this transaction. They make the server cancel a slow
+// queueTimeouts queues a statement that sets the server's timeouts for this transaction. They make the server cancel a slow
 // statement before the replica's own timeout expires, and end the transaction if the replica hangs.
-func (t *tx) limit() {
+func (t *tx) queueTimeouts() {
 	t.exec(`SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', $2, true)`,
-		strconv.FormatInt((t.mode.limit-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idle, 2*time.Second).Milliseconds(), 10))
+		strconv.FormatInt((t.mode.timeout-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idleTimeout, 2*time.Second).Milliseconds(), 10))
 }
 
-// start queues the guard statements that run before any other statement. They fail if this planed is not allowed
+// queueGuards queues the guard statements that run before any other statement. They fail if this planed is not allowed
 // to use the database.
-func (t *tx) start() {
-	if t.limit(); t.mode.unguarded {
+func (t *tx) queueGuards() {
+	if t.queueTimeouts(); t.mode.unguarded {
 		return
 	}
 
-	sql := `SELECT oldest, state, origin, token, audit_seq, audit_hash, audit_bytes, machines, tombstones, ` + t.s.outdated() + ` FROM plane`
-	if t.mode.lock {
+	sql := `SELECT oldest, state, origin, token, audit_seq, audit_hash, audit_bytes, machines, tombstones, ` + t.s.outdatedCondition() + ` FROM plane`
+	if t.mode.takesLock {
 		sql += ` FOR UPDATE`
 	}
 
@@ -216,13 +216,13 @@ func (t *tx) start() {
 		case err != nil:
 			return err
 		case outdated:
-			return &failure{cause: errReadOnly, lost: true}
+			return &dbError{cause: errReadOnly, connLost: true}
 		case oldest > len(o.migrations):
-			return &failure{cause: &store.NewerError{Path: "the database", Has: oldest, Max: len(o.migrations)}, isPermanent: true}
+			return &dbError{cause: &store.NewerFormatError{Path: "the database", Found: oldest, Max: len(o.migrations)}, isPermanent: true}
 		case origin != "" && o.Origin != "" && origin != o.Origin:
-			return &failure{cause: ErrForeign, isPermanent: true}
-		case p.State != Live && !t.s.moving:
-			return &failure{cause: p.State.Err(), isPermanent: p.State == Empty || p.State == Left}
+			return &dbError{cause: ErrForeign, isPermanent: true}
+		case p.State != Live && !t.s.anyState:
+			return &dbError{cause: p.State.Err(), isPermanent: p.State == Empty || p.State == Left}
 		}
 
 		return nil
@@ -240,11 +240,11 @@ func (t *tx) send() error {
 	queue := t.queue
 	t.queue = new(pgx.Batch)
 	if t.err == nil && queue.Len() > 0 {
-		ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
+		ctx, cancel := context.WithTimeout(t.ctx, t.mode.timeout)
 		defer cancel()
-		t.err = failed(t.conn.SendBatch(ctx, queue).Close())
-		if f, ok := t.err.(*failure); ok && t.ctx.Err() != nil {
-			f.lost = false // the caller gave up, which says nothing about the other connections
+		t.err = wrapDBError(t.conn.SendBatch(ctx, queue).Close())
+		if f, ok := t.err.(*dbError); ok && t.ctx.Err() != nil {
+			f.connLost = false // the caller gave up, which says nothing about the other connections
 		}
 	}
 	return t.err
@@ -270,8 +270,8 @@ func (t *tx) query(sql string, in, out args, f func() error) error {
 	return cmp.Or(err, stopped)
 }
 
-// count sends a statement and returns how many rows it changed.
-func (t *tx) count(sql string, in ...any) (n int64) {
+// execCount sends a statement and returns how many rows it changed.
+func (t *tx) execCount(sql string, in ...any) (n int64) {
 	t.queue.Queue(sql, in...).Exec(func(tag pgconn.CommandTag) error {
 		n = tag.RowsAffected()
 		return nil
@@ -282,28 +282,28 @@ func (t *tx) count(sql string, in ...any) (n int64) {
 
 // query runs one statement. See tx.query.
 func (s *Store) query(ctx context.Context, sql string, in, out args, f func() error) error {
-	return s.run(ctx, mode{once: f != nil}, func(t *tx) error { return t.query(sql, in, out, f) })
+	return s.run(ctx, txMode{noRetry: f != nil}, func(t *tx) error { return t.query(sql, in, out, f) })
 }
 
-// scan is like query, but is meant for slow statements, such as those that read every machine.
-func (s *Store) scan(ctx context.Context, sql string, in, out args, f func() error) error {
+// slowQuery is like query, but is meant for slow statements, such as those that read every machine.
+func (s *Store) slowQuery(ctx context.Context, sql string, in, out args, f func() error) error {
 	return s.run(ctx, scanning, func(t *tx) error { return t.query(sql, in, out, f) })
 }
 
 // exec runs one statement in a transaction, and returns how many rows it changed.
 func (s *Store) exec(ctx context.Context, sql string, in ...any) (n int64, err error) {
 	err = s.run(ctx, writing, func(t *tx) error {
-		n = t.count(sql, in...)
+		n = t.execCount(sql, in...)
 		return nil
 	})
 	return n, err
 }
 
-// evict terminates the connections of replicas that froze in the middle of a round trip while holding a lock.
-// The server's timeouts do not cover that case. evict ignores errors, because some databases lack the SQL
+// terminateFrozenConns terminates the connections of replicas that froze in the middle of a round trip while holding a lock.
+// The server's timeouts do not cover that case. It ignores errors, because some databases lack the SQL
 // functions that it needs.
-func (s *Store) evict(ctx context.Context) {
-	s.run(ctx, mode{useCheckInPool: true, unguarded: true}, func(t *tx) error {
+func (s *Store) terminateFrozenConns(ctx context.Context) {
+	s.run(ctx, txMode{useCheckInPool: true, unguarded: true}, func(t *tx) error {
 		return t.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 			WHERE datname = current_database() AND usename = current_user AND application_name = current_setting('application_name')
 			AND backend_xid IS NOT NULL AND state = 'active' AND wait_event_type = 'Client' AND state_change < now() - interval '3 seconds'`)

@@ -1,5 +1,5 @@
 // Package postgres keeps the store of a plane in a PostgreSQL database, which several replicas share. Package
-// ledger defines the rules and the record formats.
+// kvstore defines the rules and the record formats.
 //
 // # Why replicas agree
 //

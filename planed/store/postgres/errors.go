@@ -21,7 +21,7 @@ import (
 var (
 	ErrEmpty   = errors.New("the database does not contain a plane")
 	ErrMoving  = errors.New("planed migrate is moving the plane's store, or was interrupted")
-	ErrLeft    = errors.New("the plane no longer uses this database")
+	ErrRetired = errors.New("the plane no longer uses this database")
 	ErrForeign = errors.New("the database belongs to another plane")
 )
 
@@ -30,49 +30,49 @@ var (
 	errNoConnection = fmt.Errorf("%w: no connection to the database is available", store.ErrBusy)
 )
 
-// failure is a database error. It matches store.ErrStorage. Its text contains neither the connection string nor
+// dbError is a database error. It matches store.ErrStorage. Its text contains neither the connection string nor
 // an address.
-type failure struct {
+type dbError struct {
 	cause       error
 	code        string // the SQLSTATE, if the server answered
-	lost        bool   // the connection is unusable, and the others to this server probably are too
+	connLost    bool   // the connection is unusable, and the others to this server probably are too
 	isPermanent bool   // retrying later will not help
 }
 
-func (f *failure) Error() string   { return f.cause.Error() }
-func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
+func (f *dbError) Error() string   { return f.cause.Error() }
+func (f *dbError) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 
 // remedies holds advice for the usual mistakes in a new database, by SQLSTATE.
 var remedies = map[string]string{
 	"42501": "; the plane's PostgreSQL role must own the database or the schema",
 	"3F000": "; create the schema specified in search_path",
-	"42P05": behindPooler,
-	"26000": behindPooler,
+	"42P05": poolerRemedy,
+	"26000": poolerRemedy,
 }
 
-// behindPooler is the remedy for a prepared statement that exists twice, or not at all.
-const behindPooler = "; behind PgBouncer, add default_query_exec_mode=cache_describe to the connection string"
+// poolerRemedy is the remedy for a prepared statement that exists twice, or not at all.
+const poolerRemedy = "; behind PgBouncer, add default_query_exec_mode=cache_describe to the connection string"
 
-// failed turns a pgx error into a *failure.
-func failed(err error) error {
+// wrapDBError turns a pgx error into a *failure.
+func wrapDBError(err error) error {
 	if err == nil {
 		return nil
 	}
-	if f, ok := errors.AsType[*failure](err); ok {
+	if f, ok := errors.AsType[*dbError](err); ok {
 		return f
 	}
 
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
-			return &failure{
+			return &dbError{
 				code:        e.Code,
 				isPermanent: true,
 				cause:       fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message)),
 			}
 		}
 		class := e.Code[:min(2, len(e.Code))]
-		return &failure{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
-			lost:        e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
+		return &dbError{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
+			connLost:    e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
 			isPermanent: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
 
@@ -80,11 +80,11 @@ func failed(err error) error {
 	var errno syscall.Errno
 	switch {
 	case errors.Is(err, context.Canceled):
-		return &failure{cause: context.Canceled}
+		return &dbError{cause: context.Canceled}
 	case errors.As(err, new(pgx.ScanArgError)):
-		return &failure{cause: errors.New("the database has an unexpected table layout"), isPermanent: true}
+		return &dbError{cause: errors.New("the database has an unexpected table layout"), isPermanent: true}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return &failure{cause: errors.New("the database's certificate is not trusted"), isPermanent: true}
+		return &dbError{cause: errors.New("the database's certificate is not trusted"), isPermanent: true}
 	case errors.As(err, new(*net.DNSError)):
 		why = "cannot resolve its host name"
 	case errors.As(err, &errno):
@@ -97,21 +97,21 @@ func failed(err error) error {
 		why = "the TLS handshake failed"
 	}
 
-	return &failure{cause: errors.New("cannot reach the database: " + why), lost: true}
+	return &dbError{cause: errors.New("cannot reach the database: " + why), connLost: true}
 }
 
 func hasCode(err error, codes ...string) bool {
-	f, ok := errors.AsType[*failure](err)
+	f, ok := errors.AsType[*dbError](err)
 	return ok && slices.Contains(codes, f.code)
 }
 
-// conflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or
+// isConflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or
 // an idle-in-transaction timeout.
-func conflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
+func isConflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
 
 // unwrapPermanent unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.
 func unwrapPermanent(err error) error {
-	if f, ok := errors.AsType[*failure](err); ok && f.isPermanent {
+	if f, ok := errors.AsType[*dbError](err); ok && f.isPermanent {
 		return f.cause
 	}
 	return err

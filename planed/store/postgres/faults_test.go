@@ -106,7 +106,7 @@ func TestHangingReplicaLosesItsLocks(t *testing.T) {
 			dsn := pgtest.NewDatabase(t).DSN()
 			b := admit(t, open(t, dsn, Options{Offline: true}), 1)[0]
 			s := [2]*Store{openWithTimeouts(t, dsn, Options{}), openWithTimeouts(t, dsn, Options{})}
-			err := s[0].locked(t.Context(), mode{begin: beginWrite, lock: true, once: true}, func(x *tx) error {
+			err := s[0].runLocked(t.Context(), txMode{begin: beginWrite, takesLock: true, noRetry: true}, func(x *tx) error {
 				x.Machine(b.id)
 				hang(x)
 				b.want(t, s[1], machinecred.Current)
@@ -140,9 +140,9 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 		_, read := s.Machine(t.Context(), b.id)
 		_, session := s.Principal(t.Context(), b.key, time.Now())
 		_, poll := s.Poll(t.Context(), b.key, time.Now())
-		_, tally := s.Tally(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
+		_, tally := s.TallyMachines(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
 		if !unavailable(checkInErr) || !unavailable(read) || !unavailable(session) || !unavailable(poll) ||
-			!s.Known(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
+			!s.KnowsCredential(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
 			t.Fatal(checkInErr, read, session, poll, tally)
 		}
 	}
@@ -160,7 +160,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
-				if s, err := Open(t.Context(), secret.FromString(dsn), Options{Create: true, longTimeouts: true, migrations: append(embedded(), more...)}); err != nil {
+				if s, err := Open(t.Context(), secret.FromString(dsn), Options{Create: true, longTimeouts: true, migrations: append(embeddedMigrations(), more...)}); err != nil {
 					t.Error(err)
 				} else {
 					s.Close()
@@ -178,7 +178,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), machinecred.Current)
 
 	together(adding, `UPDATE plane SET oldest = version`)
-	if _, err := Open(t.Context(), secret.FromString(dsn), Options{longTimeouts: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
+	if _, err := Open(t.Context(), secret.FromString(dsn), Options{longTimeouts: true}); !errors.As(err, new(*store.NewerFormatError)) || unavailable(err) {
 		t.Errorf("a planed that is too old starts: %v", err)
 	}
 	if _, err := b.checkIn(old, time.Now()); !unavailable(err) {
@@ -212,7 +212,7 @@ func TestTombstoneStaysWhileItsMachineChecksIn(t *testing.T) { // R23
 	}
 
 	boxes[0].checkIn(s, now.Add(2*time.Hour))
-	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
+	s.expire(t.Context(), now.Add(ledger.TombstoneTTL+time.Hour))
 	for i, want := range []machinecred.Validity{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}
@@ -261,7 +261,7 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 
 	for i := range 20 {
 		wg.Go(func() {
-			s.run(t.Context(), []mode{scanning, {machine: true}}[i%2], func(*tx) error {
+			s.run(t.Context(), []txMode{scanning, {forMachine: true}}[i%2], func(*tx) error {
 				holding <- struct{}{}
 				<-release
 				return nil
@@ -269,7 +269,7 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 		})
 	}
 
-	for range cap(s.forScans) + cap(s.forMachines) {
+	for range cap(s.scanSem) + cap(s.machineSem) {
 		<-holding
 	}
 
@@ -288,7 +288,7 @@ func TestReplicaThatDoesNotServeWritesNoHeartbeat(t *testing.T) { // R19
 	for _, serving := range []bool{true, false, true} {
 		s.SetServing(func() bool { return serving })
 		before := sql(t, db, "SELECT beat FROM epoch")
-		must(t, s.beat(t.Context()))
+		must(t, s.heartbeat(t.Context()))
 		if wrote := sql(t, db, "SELECT beat FROM epoch") != before; wrote != serving {
 			t.Errorf("serving is %t, but a heartbeat was written: %t", serving, wrote)
 		}
@@ -306,7 +306,7 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 
-	if err := s.scan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
+	if err := s.slowQuery(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
 		t.Fatalf("scan: got %v, want an unavailable store", err)
 	}
 	if process() != before {

@@ -13,33 +13,33 @@ import (
 // A jobQueue hands jobs to a single worker in batches. A round trip and a commit cost far more than
 // writing a row, so the jobs in a batch share them.
 type jobQueue[T any] struct {
-	pace
-	jobs  chan *job[T]
-	ended chan struct{}
+	queueOptions
+	jobs chan *job[T]
+	done chan struct{}
 }
 
-type pace struct {
-	queue, group int // maximum number of jobs in the queue and in one group
+type queueOptions struct {
+	maxQueued, maxGroup int // maximum number of jobs in the queue and in one group
 	// gatherDelay is how long the worker collects jobs for a group. The worker skips the delay if the group is full or if
 	// jobs are arriving one at a time.
 	gatherDelay time.Duration
-	strict      bool // never skip the delay, so that it acts as a rate limit
+	alwaysDelay bool // never skip the delay, so that it acts as a rate limit
 }
 
 type job[T any] struct {
-	work  T
-	err   error // set by the worker
-	ctx   context.Context
-	since time.Time
-	done  chan struct{}
+	work     T
+	err      error // set by the worker
+	ctx      context.Context
+	queuedAt time.Time
+	done     chan struct{}
 }
 
 // startJobQueue starts a worker that calls run for each group. If that call fails, every job in the group gets its
 // error.
-func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run func(context.Context, []*job[T]) error) *jobQueue[T] {
-	l := &jobQueue[T]{pace: p, jobs: make(chan *job[T], p.queue), ended: make(chan struct{})}
+func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p queueOptions, run func(context.Context, []*job[T]) error) *jobQueue[T] {
+	l := &jobQueue[T]{queueOptions: p, jobs: make(chan *job[T], p.maxQueued), done: make(chan struct{})}
 	owner.Go(func() {
-		defer close(l.ended)
+		defer close(l.done)
 		var next time.Time
 		for ctx.Err() == nil {
 			group := l.gather(ctx, next)
@@ -49,7 +49,7 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, ru
 
 			start := time.Now()
 			err := run(ctx, group)
-			if next = start; len(group) > 1 || len(l.jobs) > 0 || l.strict {
+			if next = start; len(group) > 1 || len(l.jobs) > 0 || l.alwaysDelay {
 				next = start.Add(l.gatherDelay)
 			}
 
@@ -66,16 +66,16 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, ru
 // gather waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
 func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
-	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
+	for time.Until(until) > 0 && (l.alwaysDelay || len(l.jobs) < l.maxGroup) {
 		time.Sleep(min(time.Until(until), l.gatherDelay/4))
 	}
 
-	for len(group) == 0 || (len(group) < l.group && len(l.jobs) > 0) {
+	for len(group) == 0 || (len(group) < l.maxGroup && len(l.jobs) > 0) {
 		select {
 		case <-ctx.Done():
 			return group
 		case j := <-l.jobs:
-			if time.Since(j.since) < answerFor && j.ctx.Err() == nil {
+			if time.Since(j.queuedAt) < roundTripTimeout && j.ctx.Err() == nil {
 				group = append(group, j)
 			} else {
 				j.err = store.ErrBusy
@@ -87,10 +87,10 @@ func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job
 	return group
 }
 
-// do queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
+// submit queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
 // already started.
-func (l *jobQueue[T]) do(ctx context.Context, work T) error {
-	j := &job[T]{work: work, ctx: ctx, since: time.Now(), done: make(chan struct{})}
+func (l *jobQueue[T]) submit(ctx context.Context, work T) error {
+	j := &job[T]{work: work, ctx: ctx, queuedAt: time.Now(), done: make(chan struct{})}
 	select {
 	case l.jobs <- j:
 	default:
@@ -100,7 +100,7 @@ func (l *jobQueue[T]) do(ctx context.Context, work T) error {
 	select {
 	case <-j.done:
 		return j.err
-	case <-l.ended:
+	case <-l.done:
 		return store.ErrClosed
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", store.ErrBusy, ctx.Err())

@@ -19,49 +19,49 @@ var presences = [...]string{wire.Present, wire.Absent, wire.Never}
 
 func stateOf(number int) machine.State { return machine.Traits(number / 3).State(presences[number%3]) }
 
-// search builds the SQL for a selection.
-type search struct {
+// queryBuilder builds the SQL for a selection.
+type queryBuilder struct {
 	store.Selection
-	epoch machine.Epoch
-	in    args
+	epoch  machine.Epoch
+	params args
 }
 
-// number and text add an argument and return its placeholder.
-func (q *search) number(n int64) string { return q.add(n, "bigint") }
-func (q *search) text(s string) string  { return q.add([]byte(s), "bytea") }
+// intParam and text add an argument and return its placeholder.
+func (q *queryBuilder) intParam(n int64) string   { return q.addParam(n, "bigint") }
+func (q *queryBuilder) textParam(s string) string { return q.addParam([]byte(s), "bytea") }
 
-func (q *search) add(v any, kind string) string {
-	q.in = append(q.in, v)
-	return fmt.Sprintf("$%d::%s", len(q.in), kind)
+func (q *queryBuilder) addParam(v any, kind string) string {
+	q.params = append(q.params, v)
+	return fmt.Sprintf("$%d::%s", len(q.params), kind)
 }
 
-func (q *search) starts(column, prefix string) string {
-	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.text(prefix), q.text(string(beyond([]byte(prefix)))))
+func (q *queryBuilder) hasPrefixSQL(column, prefix string) string {
+	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.textParam(prefix), q.textParam(string(prefixEnd([]byte(prefix)))))
 }
 
-// state returns an SQL expression that computes a machine's encoded state (see presences). The expression must
+// stateSQL returns an SQL expression that computes a machine's encoded state (see presences). The expression must
 // give the same presence as machine.Policy.Presence.
-func (q *search) state() string {
+func (q *queryBuilder) stateSQL() string {
 	const presence = "CASE WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END"
-	common := q.cutoffs(q.Policy)
+	common := q.presenceCutoffs(q.Policy)
 	var byMinutes [len(common)][]int64
 	for own := machine.OwnInterval(1); own <= machine.MaxOwnInterval; own++ {
-		for i, cutoff := range q.cutoffs(q.Policy.For(own)) {
+		for i, cutoff := range q.presenceCutoffs(q.Policy.WithOwnInterval(own)) {
 			byMinutes[i] = append(byMinutes[i], cutoff)
 		}
 	}
 
 	own := func(i int) string {
-		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.add(byMinutes[i], "bigint[]"), ledger.SummaryInterval)
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), ledger.SummaryInterval)
 	}
 	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", ledger.SummaryInterval,
 		fmt.Sprintf(presence, own(0), own(1), own(2)),
-		fmt.Sprintf(presence, q.number(common[0]), q.number(common[1]), q.number(common[2])))
+		fmt.Sprintf(presence, q.intParam(common[0]), q.intParam(common[1]), q.intParam(common[2])))
 }
 
-// cutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
+// presenceCutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
 // or not before the third.
-func (q *search) cutoffs(p machine.Policy) [3]int64 {
+func (q *queryBuilder) presenceCutoffs(p machine.Policy) [3]int64 {
 	// first returns the earliest check-in time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
@@ -70,25 +70,25 @@ func (q *search) cutoffs(p machine.Policy) [3]int64 {
 		}))
 	}
 	// If the clock was set back, check-in times can lie far in the future. Compute a separate cutoff for those times.
-	future := max(0, q.Now.Add(p.Silence()).UnixMicro())
+	future := max(0, q.Now.Add(p.AbsenceTimeout()).UnixMicro())
 	return [3]int64{first(0, future), future, first(future+1, 1<<60)}
 }
 
-// from returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
+// fromWhereSQL returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
 // table.
-func (q *search) from() string {
+func (q *queryBuilder) fromWhereSQL() string {
 	where := []string{"deleted_at = 0"}
 	for _, c := range [][2]string{{"name = %s", q.Name}, {"owner = %s", q.Owner}, {"version = %s", q.AgentVersion}, {"%s = ANY(blockers)", q.Blocker}} {
 		if c[1] != "" {
-			where = append(where, fmt.Sprintf(c[0], q.text(c[1])))
+			where = append(where, fmt.Sprintf(c[0], q.textParam(c[1])))
 		}
 	}
 
 	if q.NamePrefix != "" {
-		where = append(where, q.starts("name", q.NamePrefix))
+		where = append(where, q.hasPrefixSQL("name", q.NamePrefix))
 	}
 	if q.Prefix != "" {
-		where = append(where, "("+q.starts("name", q.Prefix)+" OR "+q.starts("id", q.Prefix)+")")
+		where = append(where, "("+q.hasPrefixSQL("name", q.Prefix)+" OR "+q.hasPrefixSQL("id", q.Prefix)+")")
 	}
 
 	labels := map[bool][][]byte{}
@@ -97,21 +97,21 @@ func (q *search) from() string {
 	}
 
 	if must := labels[false]; must != nil {
-		where = append(where, "labels @> "+q.add(must, "bytea[]"))
+		where = append(where, "labels @> "+q.addParam(must, "bytea[]"))
 	}
 	if not := labels[true]; not != nil {
-		where = append(where, "NOT (labels && "+q.add(not, "bytea[]")+")")
+		where = append(where, "NOT (labels && "+q.addParam(not, "bytea[]")+")")
 	}
 
 	all, states := int(machine.TraitsLimit)*len(presences), []int{}
 	for n := range all {
-		if q.SelectsState(stateOf(n)) {
+		if q.MatchesState(stateOf(n)) {
 			states = append(states, n)
 		}
 	}
 
 	if len(states) < all {
-		where = append(where, q.state()+" = ANY("+q.add(states, "bigint[]")+")")
+		where = append(where, q.stateSQL()+" = ANY("+q.addParam(states, "bigint[]")+")")
 	}
 
 	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")
@@ -119,17 +119,17 @@ func (q *search) from() string {
 
 // FindMachines implements store.Lists.
 func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (found []wire.MachineSortKey, err error) {
-	q := search{Selection: sel, epoch: s.Epoch()}
-	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " +
-		q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
+	q := queryBuilder{Selection: sel, epoch: s.Epoch()}
+	sql := "SELECT name, id" + q.fromWhereSQL() + " AND (name, id) > (" + q.textParam(after.Name) + ", " +
+		q.textParam(after.ID) + ") ORDER BY name, id LIMIT " + q.intParam(int64(max(0, limit)))
 	var name, id []byte
 
-	read := s.scan
+	read := s.slowQuery
 	if sel.Name != "" { // commands that name a machine must not wait for slow list queries
 		read = s.query
 	}
 
-	err = read(ctx, sql, q.in, args{&name, &id}, func() error {
+	err = read(ctx, sql, q.params, args{&name, &id}, func() error {
 		found = append(found, wire.MachineSortKey{Name: string(name), ID: string(id)})
 		return nil
 	})
@@ -140,19 +140,19 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 // MachineStats implements store.Lists.
 func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
 	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
-	q := search{Selection: sel, epoch: s.Epoch()}
+	q := queryBuilder{Selection: sel, epoch: s.Epoch()}
 	group := "NULL::bytea"
 	if label != "" {
-		group = "(SELECT l FROM unnest(labels) AS u (l) WHERE " + q.starts("l", label+"=") + " LIMIT 1)"
+		group = "(SELECT l FROM unnest(labels) AS u (l) WHERE " + q.hasPrefixSQL("l", label+"=") + " LIMIT 1)"
 	}
 
-	sql := "SELECT " + group + ", " + q.state() + ", blockers, count(*)" + q.from() + " GROUP BY 1, 2, 3 ORDER BY 1"
+	sql := "SELECT " + group + ", " + q.stateSQL() + ", blockers, count(*)" + q.fromWhereSQL() + " GROUP BY 1, 2, 3 ORDER BY 1"
 	var pair []byte
 	var blockers [][]byte
 	var state, n int
 
-	err := s.scan(ctx, sql, q.in, args{&pair, &state, &blockers, &n}, func() error {
-		counts := &c.Rest
+	err := s.slowQuery(ctx, sql, q.params, args{&pair, &state, &blockers, &n}, func() error {
+		counts := &c.Ungrouped
 		if value, ok := strings.CutPrefix(string(pair), label+"="); ok {
 			if c.Groups[value] == nil && len(c.Groups) < store.MaxGroups {
 				c.Groups[value] = new(store.Counts)
@@ -174,16 +174,16 @@ func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label str
 
 // Labels implements store.Lists.
 func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []string, err error) {
-	var q search
+	var q queryBuilder
 	column := "l"
 	if !strings.Contains(prefix, "=") {
 		column = "substring(l, 1, position('='::bytea IN l) - 1)"
 	}
 
 	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " +
-		q.starts("l", prefix) + " ORDER BY 1 LIMIT " + q.number(int64(max(0, limit)))
+		q.hasPrefixSQL("l", prefix) + " ORDER BY 1 LIMIT " + q.intParam(int64(max(0, limit)))
 	var word []byte
-	err = s.scan(ctx, sql, q.in, args{&word}, func() error {
+	err = s.slowQuery(ctx, sql, q.params, args{&word}, func() error {
 		words = append(words, string(word))
 		return nil
 	})
@@ -191,37 +191,37 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	return words, err
 }
 
-// measure runs a query for statistics. It fails immediately if the last heartbeat failed.
-func (s *Store) measure(sql string, in, out args, f func() error) error {
-	if err := s.status.reachable(); err != nil {
+// queryStats runs a query for statistics. It fails immediately if the last heartbeat failed.
+func (s *Store) queryStats(sql string, in, out args, f func() error) error {
+	if err := s.status.heartbeatErr(); err != nil {
 		return err
 	}
-	return s.scan(context.Background(), sql, in, out, f)
+	return s.slowQuery(context.Background(), sql, in, out, f)
 }
 
 // CountOrders implements store.Orders. The result is zero while the database is unavailable.
 func (s *Store) CountOrders() (n store.OrderCounts) {
-	s.measure(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
+	s.queryStats(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
 		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.Bytes}, nil)
 	return n
 }
 
-// Rotations implements store.Machines. The result is zero while the database is unavailable.
-func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
-	s.measure(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
-		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.Silence().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)
+// PendingRotations implements store.Machines. The result is zero while the database is unavailable.
+func (s *Store) PendingRotations(p machine.Policy) (n store.RotationCounts) {
+	s.queryStats(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
+		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.AbsenceTimeout().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)
 	return n
 }
 
-// Certificates implements store.Machines.
-func (s *Store) Certificates(now time.Time, bounds []time.Duration) (store.Certificates, error) {
-	c := store.Certificates{CountByBound: make([]uint64, len(bounds))}
-	var q search
-	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.number(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.LeftS}
+// CertificateLifetimes implements store.Machines.
+func (s *Store) CertificateLifetimes(now time.Time, bounds []time.Duration) (store.CertificateHistogram, error) {
+	c := store.CertificateHistogram{CountByBound: make([]uint64, len(bounds))}
+	var q queryBuilder
+	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.intParam(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.TotalSecondsLeft}
 	for i, bound := range bounds {
-		sql += ", count(*) FILTER (WHERE certified_to <= " + q.number(micros(now.Add(bound))) + ")"
+		sql += ", count(*) FILTER (WHERE certified_to <= " + q.intParam(micros(now.Add(bound))) + ")"
 		out = append(out, &c.CountByBound[i])
 	}
-	err := s.measure(sql+" FROM machine WHERE certified_to <> 0", q.in, out, nil)
+	err := s.queryStats(sql+" FROM machine WHERE certified_to <> 0", q.params, out, nil)
 	return c, err
 }

@@ -26,12 +26,12 @@ func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
 	}
 
 	copyLogin(&trial.Config, next)
-	ctx, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
+	ctx, cancel := context.WithTimeout(ctx, s.opts.timeoutFor(roundTripTimeout))
 	defer cancel()
 
 	conn, err := pgconn.ConnectConfig(ctx, &trial.Config)
 	if err != nil {
-		return failed(err)
+		return wrapDBError(err)
 	}
 
 	conn.Close(ctx)
@@ -58,16 +58,16 @@ func sameDatabase(a, b *pgconn.Config) bool {
 	return a.Database == b.Database && a.RuntimeParams["search_path"] == b.RuntimeParams["search_path"] && slices.Equal(servers(a), servers(b))
 }
 
-type server struct {
+type serverAddr struct {
 	host string
 	port uint16
 }
 
 // servers lists the servers of a connection string. pgx repeats a server for each way to connect to it.
-func servers(c *pgconn.Config) []server {
-	all := []server{{c.Host, c.Port}}
+func servers(c *pgconn.Config) []serverAddr {
+	all := []serverAddr{{c.Host, c.Port}}
 	for _, f := range c.Fallbacks {
-		all = append(all, server{f.Host, f.Port})
+		all = append(all, serverAddr{f.Host, f.Port})
 	}
 	return slices.Compact(all)
 }

@@ -31,7 +31,7 @@ var (
 
 const machineColumns = "summary, name, owner, version, labels, blockers, traits, deleted_at, gate, url, trust, rotate_at, staged_at, certified_to, record"
 
-func (t table) insert() string {
+func (t table) insertSQL() string {
 	placeholders := "$1"
 	for n := range strings.Count(t.columns, ",") {
 		placeholders += ", $" + strconv.Itoa(n+2)
@@ -42,7 +42,7 @@ func (t table) insert() string {
 // machineValues returns the values to insert into machineTable.
 func machineValues(r *machine.Row) args {
 	var h ledger.Hot
-	h.Warm(r)
+	h.UpdateFromRow(r)
 	labels, blockers := [][]byte{}, [][]byte{}
 	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // sorted, to avoid needless index updates
 		labels = append(labels, []byte(key+"="+r.Labels[key]))
@@ -59,13 +59,13 @@ func machineValues(r *machine.Row) args {
 	}
 
 	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
-		int64(r.Traits()), deleted, r.Gate, r.Versions.URL, r.Versions.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
+		int64(r.Traits()), deleted, r.GateVersion, r.Versions.URL, r.Versions.Trust, h.RotateRequestedAt * 1000, h.StagedAt * 1000, h.CertExpiresAt * 1000, ledger.EncodeMachine(r, 0)}
 }
 
 // seenValues returns the values to insert into seenTable for a new machine.
 func seenValues(r *machine.Row, heard int64) args {
 	var h ledger.Hot
-	h.Sequence.Late(r.Reported.Instance, r.Reported.Seq)
+	h.Sequence.ObserveLate(r.Reported.Instance, r.Reported.Seq)
 	return args{[]byte(r.ID), heard, h.Pulse()}
 }
 
@@ -75,15 +75,15 @@ type storedMachine struct {
 	revision int64
 }
 
-// machines reads the rows that an SQL condition selects.
-func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) {
+// machinesWhere reads the rows that an SQL condition selects.
+func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err error) {
 	var id, record, summary, pulse []byte
 	var heard int64
 	var uses [3][]int64
 
-	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.last
-	for _, kind := range ledger.Kinds {
-		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundOf("'"+kind+"'") + `)`
+	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastRead
+	for _, kind := range ledger.MaterialKinds {
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundSQL("'"+kind+"'") + `)`
 	}
 
 	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
@@ -97,11 +97,11 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 			return err
 		}
 
-		m.Recall(r)
+		m.FillRow(r)
 		r.LastCheckIn = timeOf(heard)
-		for i, u := range []*machine.Uses{&r.GateUses, &r.URLUses, &r.TrustUses} {
+		for i, u := range []*machine.RetiringUses{&r.GateUses, &r.URLUses, &r.TrustUses} {
 			if uses[i] != nil {
-				*u = machine.Uses{Count: uses[i][0], Last: timeOf(uses[i][1])}
+				*u = machine.RetiringUses{Count: uses[i][0], LastAt: timeOf(uses[i][1])}
 			}
 		}
 
@@ -114,10 +114,10 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 
 func (t *tx) Machine(id string) (*machine.Row, error) {
 	where := `m.id = $1`
-	if t.mode.lock {
+	if t.mode.takesLock {
 		where += ` FOR UPDATE OF m` // lock the row, because UpdateMachine can write it without the ledger lock
 	}
-	rows, err := t.machines(where, []byte(id))
+	rows, err := t.machinesWhere(where, []byte(id))
 	if err != nil || len(rows) == 0 {
 		return nil, cmp.Or(err, store.ErrNotFound)
 	}
@@ -135,9 +135,9 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 		keys[i] = []byte(id)
 	}
 
-	last := t.last
-	rows, err := t.machines(`m.id = ANY($1::bytea[])`, keys)
-	t.last = last
+	last := t.lastRead
+	rows, err := t.machinesWhere(`m.id = ANY($1::bytea[])`, keys)
+	t.lastRead = last
 	for _, r := range rows {
 		found[r.ID] = r
 	}
@@ -145,27 +145,27 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	return found, err
 }
 
-func (t *tx) Late(_ string, mark wire.CheckHeader) bool {
-	return t.last.Sequence.Late(mark.Instance, mark.Seq)
+func (t *tx) IsOutOfOrder(_ string, mark wire.CheckHeader) bool {
+	return t.lastRead.Sequence.ObserveLate(mark.Instance, mark.Seq)
 }
 
 func (t *tx) PutMachine(r *machine.Row) {
-	if t.wrote = true; t.mode.lock {
+	if t.wrote = true; t.mode.takesLock {
 		t.writeMachine(r)
 	} else {
-		t.put = r
+		t.pendingRow = r
 	}
 }
 
 func (t *tx) writeMachine(r *machine.Row) *pgx.QueuedQuery {
-	t.last.revision++
+	t.lastRead.revision++
 	return t.queue.Queue(`UPDATE machine SET (`+machineColumns+`, revision) = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
-		WHERE id = $1 AND revision = $17::bigint - 1`, append(machineValues(r), t.last.revision)...)
+		WHERE id = $1 AND revision = $17::bigint - 1`, append(machineValues(r), t.lastRead.revision)...)
 }
 
 func (t *tx) AddMachine(r *machine.Row) {
-	t.write(machineTable.insert(), machineValues(r)...)
-	t.write(seenTable.insert(), seenValues(r, 0)...)
+	t.execLocked(machineTable.insertSQL(), machineValues(r)...)
+	t.execLocked(seenTable.insertSQL(), seenValues(r, 0)...)
 	t.Put(ledger.Installations, []byte(r.Installation.Hex()), []byte(r.ID))
 	t.plane.machines++
 }
@@ -175,7 +175,7 @@ func (t *tx) CountDeletion() {
 	t.plane.tombstones++
 }
 
-func (t *tx) Owns(person string) (owns bool, err error) {
+func (t *tx) OwnsMachines(person string) (owns bool, err error) {
 	err = t.query(`SELECT EXISTS (SELECT 1 FROM machine WHERE owner = $1 AND deleted_at = 0)`, args{[]byte(person)}, args{&owns}, nil)
 	return owns, err
 }
@@ -183,7 +183,7 @@ func (t *tx) Owns(person string) (owns bool, err error) {
 // Import adds new rows and their audit events in one transaction. It does not check permissions. Benchmarks use
 // it, because admitting a million machines one by one takes too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
-	return s.updates.do(ctx, func(t *tx) error {
+	return s.updates.submit(ctx, func(t *tx) error {
 		for _, r := range rows {
 			t.AddMachine(r)
 		}
@@ -191,15 +191,15 @@ func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.
 	})
 }
 
-// chunk is how many rows a listing reads at once. It is small to bound memory use: a row can be 64 KB, and every
+// rowsPerRead is how many rows a listing reads at once. It is small to bound memory use: a row can be 64 KB, and every
 // slow client holds one chunk.
-const chunk = 128
+const rowsPerRead = 128
 
-// eachOf calls f for each row that matches an SQL condition. No database connection is held while f runs.
-func (s *Store) eachOf(ctx context.Context, f func(*machine.Row) error, where string, in ...any) error {
+// eachMachineWhere calls f for each row that matches an SQL condition. No database connection is held while f runs.
+func (s *Store) eachMachineWhere(ctx context.Context, f func(*machine.Row) error, where string, in ...any) error {
 	var rows []*machine.Row
 	err := s.run(ctx, reading, func(t *tx) (err error) {
-		rows, err = t.machines(where, in...)
+		rows, err = t.machinesWhere(where, in...)
 		return err
 	})
 	for i := 0; err == nil && i < len(rows); i++ {
@@ -212,11 +212,11 @@ func (s *Store) eachOf(ctx context.Context, f func(*machine.Row) error, where st
 func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) error {
 	for after := ""; ; {
 		n := 0
-		err := s.eachOf(ctx, func(r *machine.Row) error {
+		err := s.eachMachineWhere(ctx, func(r *machine.Row) error {
 			after, n = r.ID, n+1
 			return f(r)
-		}, `m.id > $1 AND deleted_at = 0 ORDER BY m.id LIMIT `+strconv.Itoa(chunk), []byte(after))
-		if err != nil || n < chunk {
+		}, `m.id > $1 AND deleted_at = 0 ORDER BY m.id LIMIT `+strconv.Itoa(rowsPerRead), []byte(after))
+		if err != nil || n < rowsPerRead {
 			return err
 		}
 	}
@@ -224,14 +224,14 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 
 // ReadMachines implements store.Lists.
 func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error {
-	for part := range slices.Chunk(keys, chunk) {
+	for part := range slices.Chunk(keys, rowsPerRead) {
 		var ids [][]byte
 		for _, p := range part {
 			ids = append(ids, []byte(p.ID))
 		}
 
-		err := s.eachOf(ctx, func(r *machine.Row) error {
-			if !sel.Selects(r, s.Epoch()) {
+		err := s.eachMachineWhere(ctx, func(r *machine.Row) error {
+			if !sel.Matches(r, s.Epoch()) {
 				return nil
 			}
 			return f(r)

@@ -24,11 +24,11 @@ import (
 func (s *Store) Stats() store.Stats {
 	st, now := &s.status, s.opts.Now()
 	st.Lock()
-	n, sized := st.stats, st.sized
+	n, sized := st.stats, st.sizeReadAt
 	st.Unlock()
 
-	// These queries are quick, so they do not use Store.measure, which would make them wait behind slow list queries.
-	ctx, err := context.Background(), st.reachable()
+	// These queries are quick, so they do not use Store.queryStats, which would make them wait behind slow list queries.
+	ctx, err := context.Background(), st.heartbeatErr()
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
 			(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
@@ -42,9 +42,9 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	defer st.Unlock()
 
-	st.stats, st.sized = n, sized
+	st.stats, st.sizeReadAt = n, sized
 	n.Queued, n.LastFlush = len(s.updates.jobs), timeOf(st.epoch.alive)
-	if err := cmp.Or(err, st.lastHotUpdate.recent(), st.commit.recent()); err != nil {
+	if err := cmp.Or(err, st.lastHotUpdate.recentErr(), st.lastCommit.recentErr()); err != nil {
 		n.WriteError = err.Error()
 	}
 
@@ -53,24 +53,24 @@ func (s *Store) Stats() store.Stats {
 
 // expire deletes expired records. It ignores errors, because every replica calls it again an hour later.
 func (s *Store) expire(ctx context.Context, now time.Time) {
-	if !s.opts.Clock.Trusts(now) {
+	if !s.opts.Clock.TrustsClock(now) {
 		return
 	}
 
 	s.Expire(ctx, now)
 	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))
 	s.exec(ctx, `DELETE FROM report WHERE at < $1`, micros(now.Add(-24*time.Hour)))
-	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.KeptFor)))
+	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.Retention)))
 
 	for n := int64(pruneGroup); n == pruneGroup; {
-		n, _ = ledger.Result(ctx, s.update, func(t *tx) (int64, error) {
+		n, _ = ledger.RunWithResult(ctx, s.update, func(t *tx) (int64, error) {
 			var ids [][]byte
 			t.query(
 				`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
-				args{micros(now.Add(-ledger.TombstonesFor)), pruneGroup}, args{&ids}, nil)
-			t.write(`DELETE FROM machine WHERE id = ANY($1)`, ids)
-			t.write(`DELETE FROM seen WHERE id = ANY($1)`, ids)
-			t.write(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, ledger.Kinds)
+				args{micros(now.Add(-ledger.TombstoneTTL)), pruneGroup}, args{&ids}, nil)
+			t.execLocked(`DELETE FROM machine WHERE id = ANY($1)`, ids)
+			t.execLocked(`DELETE FROM seen WHERE id = ANY($1)`, ids)
+			t.execLocked(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, ledger.MaterialKinds)
 			t.plane.tombstones -= int64(len(ids))
 			return int64(len(ids)), nil
 		})
@@ -112,8 +112,8 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	})
 }
 
-// asFile copies one snapshot to a temporary bbolt file, and calls f with that file.
-func (s *Store) asFile(ctx context.Context, f func(*os.File) error) error {
+// withSnapshotFile copies one snapshot to a temporary bbolt file, and calls f with that file.
+func (s *Store) withSnapshotFile(ctx context.Context, f func(*os.File) error) error {
 	file, err := durable.CreateTemp(s.opts.Dir, "snapshot")
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (s *Store) asFile(ctx context.Context, f func(*os.File) error) error {
 
 // Backup writes a bbolt file, so that the backup format and the restore procedure are the same for all stores.
 func (s *Store) Backup(ctx context.Context, w io.Writer) error {
-	return s.asFile(ctx, func(file *os.File) error {
+	return s.withSnapshotFile(ctx, func(file *os.File) error {
 		_, err := io.Copy(w, file)
 		return err
 	})
@@ -148,8 +148,8 @@ func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 		return problems, err
 	}
 
-	err = s.asFile(ctx, func(file *os.File) error {
-		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, Unloaded: true})
+	err = s.withSnapshotFile(ctx, func(file *os.File) error {
+		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, SkipLoad: true})
 		if damage, ok := errors.AsType[*store.DamagedError](err); ok {
 			problems = []string{damage.Problem}
 			return nil

@@ -35,7 +35,7 @@ func (s State) Err() error {
 	case Empty:
 		return ErrEmpty
 	case Left:
-		return ErrLeft
+		return ErrRetired
 	}
 	return ErrMoving
 }
@@ -57,7 +57,7 @@ func Connect(dsn secret.Text, origin string) (*Database, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.moving = true
+	s.anyState = true
 	return &Database{s}, nil
 }
 
@@ -81,11 +81,11 @@ func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
 	return p.Status, err
 }
 
-// Serving reports whether any replica is using the database. It waits up to five seconds for a heartbeat.
-func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
+// IsServing reports whether any replica is using the database. It waits up to five seconds for a heartbeat.
+func (d *Database) IsServing(ctx context.Context) (serving bool, err error) {
 	err = d.s.run(ctx, reading, func(t *tx) error {
 		first, clock := t.readEpoch()
-		for n := 0; n < int(answerFor/heartbeatInterval) && clock-first.beat < time.Minute.Microseconds() && !serving; n++ {
+		for n := 0; n < int(roundTripTimeout/heartbeatInterval) && clock-first.beat < time.Minute.Microseconds() && !serving; n++ {
 			time.Sleep(heartbeatInterval)
 			e, _ := t.readEpoch()
 			serving = e.beat != first.beat
@@ -95,17 +95,17 @@ func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
 	return serving, err
 }
 
-// Set changes the status if it still equals "from". It first waits for all replicas to finish the changes
+// SetStatus changes the status if it still equals "from". It first waits for all replicas to finish the changes
 // that are in progress.
-func (d *Database) Set(ctx context.Context, from, to Status) error {
-	return d.in(ctx, locking, from, func(t *tx) error {
+func (d *Database) SetStatus(ctx context.Context, from, to Status) error {
+	return d.runInStatus(ctx, locking, from, func(t *tx) error {
 		t.plane.Status = to
 		return nil
 	})
 }
 
-func (d *Database) in(ctx context.Context, m mode, want Status, f func(*tx) error) error {
-	return d.s.locked(ctx, m, func(t *tx) error {
+func (d *Database) runInStatus(ctx context.Context, m txMode, want Status, f func(*tx) error) error {
+	return d.s.runLocked(ctx, m, func(t *tx) error {
 		if t.plane.Status != want {
 			return errOtherMove
 		}
@@ -113,13 +113,13 @@ func (d *Database) in(ctx context.Context, m mode, want Status, f func(*tx) erro
 	})
 }
 
-var loading = mode{begin: beginWrite, lock: true, limit: 2 * time.Minute, idle: time.Minute}
+var loading = txMode{begin: beginWrite, takesLock: true, timeout: 2 * time.Minute, idleTimeout: time.Minute}
 
 // Load replaces the content of the database with a dump. The database must be in the state "arriving", with
 // the given token.
 func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) error {
 	mine := Status{Arriving, token}
-	err := d.in(ctx, loading, mine, func(t *tx) error {
+	err := d.runInStatus(ctx, loading, mine, func(t *tx) error {
 		t.plane = planeRow{Status: mine, head: audit.Genesis}
 		t.exec(`UPDATE plane SET origin = $1`, d.s.opts.Origin)
 		// TRUNCATE would be faster, but distributed databases do not run it as part of a transaction.
@@ -135,7 +135,7 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	var done loader
 	err = from.InGroups(ctx, func(group []ledger.Item) error {
 		before := done
-		return d.in(ctx, loading, mine, func(t *tx) error {
+		return d.runInStatus(ctx, loading, mine, func(t *tx) error {
 			done = before
 			return done.load(t, group)
 		})
@@ -146,7 +146,7 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 
 	for _, table := range []table{machineTable, seenTable, auditTable, recordTable} {
 		// Ignore the error: the database soon collects the statistics by itself.
-		d.s.run(ctx, mode{limit: loading.limit, unguarded: true}, func(t *tx) error { return t.exec(`ANALYZE ` + table.name) })
+		d.s.run(ctx, txMode{timeout: loading.timeout, unguarded: true}, func(t *tx) error { return t.exec(`ANALYZE ` + table.name) })
 	}
 
 	return nil
@@ -156,12 +156,12 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 // split across groups.
 type loader struct {
 	machine string
-	queue   []order.Entry
+	queue   []order.QueueEntry
 }
 
 func (l *loader) load(t *tx, group []ledger.Item) error {
 	rows, usage := map[table][]args{}, map[string]int64{}
-	queues := map[string][]order.Entry{}
+	queues := map[string][]order.QueueEntry{}
 	var stopping [][]byte // machines that have a stop to fetch
 	var recalled [][]byte // machines that have a question to answer
 
@@ -181,7 +181,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 			continue
 		}
 
-		id, e, err := ledger.DecodeOpen(item.Key, item.Value)
+		id, e, err := ledger.DecodeOpenOrder(item.Key, item.Value)
 		if err != nil {
 			return err
 		}
@@ -194,23 +194,23 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		usage[e.Submitter] += e.Size
 	}
 
-	ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
+	ctx, cancel := context.WithTimeout(t.ctx, t.mode.timeout)
 	defer cancel()
 
 	for table, values := range rows {
 		if _, err := t.conn.CopyFrom(ctx, pgx.Identifier{table.name}, strings.Split(table.columns, ", "), pgx.CopyFromRows(values)); err != nil {
-			return failed(err)
+			return wrapDBError(err)
 		}
 	}
 
 	for id, queue := range queues {
-		t.Requeue(id, ledger.QueuedOf(queue))
+		t.SetQueueSummary(id, ledger.SummarizeQueue(queue))
 	}
 
-	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
-	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1)`, recalled)
+	t.execLocked(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
+	t.execLocked(`UPDATE machine SET announce = true WHERE id = ANY($1)`, recalled)
 	for submitter, size := range usage {
-		t.Hold(submitter, size)
+		t.AdjustUsage(submitter, size)
 	}
 
 	return nil

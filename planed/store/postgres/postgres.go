@@ -32,12 +32,12 @@ type Options struct {
 	Clock *clockjump.Guard
 
 	longTimeouts bool          // allow a minute for a connection, for each statement, and between two statements
-	gatherFor    time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
+	gatherDelay  time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
 	migrations   []string      // nil means the embedded ones
 }
 
-// allow returns the timeout to use in place of d.
-func (o *Options) allow(d time.Duration) time.Duration {
+// timeoutFor returns the timeout to use in place of d.
+func (o *Options) timeoutFor(d time.Duration) time.Duration {
 	if o.longTimeouts {
 		return max(d, time.Minute)
 	}
@@ -46,28 +46,28 @@ func (o *Options) allow(d time.Duration) time.Duration {
 
 // Store is a store.Store in a PostgreSQL database.
 type Store struct {
-	*ledger.Ledger
+	*ledger.Core
 	opts        Options
 	pool        *pgxpool.Pool
 	checkInPool *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
-	writer      *pgxpool.Pool // for changes under the ledger lock
-	moving      bool          // the store belongs to a Database, so it works in any State
+	writerPool  *pgxpool.Pool // for changes under the ledger lock
+	anyState    bool          // the store belongs to a Database, so it works in any State
 
 	login atomic.Pointer[pgconn.Config] // set by Relogin
 
-	forMachines, forScans chan struct{} // see poolFor
+	machineSem, scanSem chan struct{} // see poolFor
 
-	hotUpdates *jobQueue[*hotUpdate]
-	updates    *jobQueue[func(*tx) error]
-	requests   *jobQueue[*enroll.Waiting]
-	again      *jobQueue[*enroll.Waiting] // requests for readmission, which need no gate token and must not delay the others
-	networks   networks
-	uses       uses
-	status     status
+	hotUpdates   *jobQueue[*hotUpdate]
+	updates      *jobQueue[func(*tx) error]
+	requests     *jobQueue[*enroll.PendingRequest]
+	readmissions *jobQueue[*enroll.PendingRequest] // requests for readmission, which need no gate token and must not delay the others
+	networks     networkLabels
+	uses         useBuffer
+	status       dbStatus
 
-	stop    context.CancelFunc
-	workers sync.WaitGroup
-	closed  sync.Once
+	stop      context.CancelFunc
+	workers   sync.WaitGroup
+	closeOnce sync.Once
 }
 
 var _ store.Store = (*Store)(nil)
@@ -82,20 +82,20 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 		opts.Now = time.Now
 	}
 	if opts.migrations == nil {
-		opts.migrations = embedded()
+		opts.migrations = embeddedMigrations()
 	}
 
 	s := &Store{opts: opts, stop: func() {}}
-	s.Ledger = ledger.New(backend{s})
-	s.status.changed = make(chan struct{})
+	s.Core = ledger.New(backend{s})
+	s.status.auditChanged = make(chan struct{})
 	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
 		c.MaxConns = 8
 	}
 
-	c.PingTimeout = opts.allow(connectFor)
-	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.allow(connectFor))
+	c.PingTimeout = opts.timeoutFor(connectTimeout)
+	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.timeoutFor(connectTimeout))
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
-	c.ConnConfig.ValidateConnect = s.validate
+	c.ConnConfig.ValidateConnect = s.rejectStandby
 	c.BeforeConnect = s.useLatestLogin
 
 	sized := func(n int32) *pgxpool.Pool {
@@ -105,9 +105,9 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 		return pool
 	}
 
-	s.pool, s.checkInPool, s.writer = sized(c.MaxConns), sized(3), sized(1)
+	s.pool, s.checkInPool, s.writerPool = sized(c.MaxConns), sized(3), sized(1)
 	share := max(1, (c.MaxConns-1)/2)
-	s.forMachines, s.forScans = make(chan struct{}, share), make(chan struct{}, share)
+	s.machineSem, s.scanSem = make(chan struct{}, share), make(chan struct{}, share)
 	return s, nil
 }
 
@@ -126,15 +126,15 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 
 	work, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	gatherDelay := cmp.Or(opts.gatherFor, 20*time.Millisecond)
-	s.hotUpdates = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, gatherDelay: gatherDelay}, s.runHotUpdates)
-	s.updates = startJobQueue(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
-	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: gatherDelay, strict: true}, s.enrollAll)
-	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: 2 * gatherDelay, strict: true}, s.enrollAll)
-	s.networks.forget()
-	s.runPeriodically(work, enroll.RequestLifetime, s.networks.forget)
+	gatherDelay := cmp.Or(opts.gatherDelay, 20*time.Millisecond)
+	s.hotUpdates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 8192, maxGroup: 256, gatherDelay: gatherDelay}, s.runHotUpdates)
+	s.updates = startJobQueue(work, &s.workers, queueOptions{maxQueued: 1024, maxGroup: 32}, s.commit)
+	s.requests = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: gatherDelay, alwaysDelay: true}, s.enrollAll)
+	s.readmissions = startJobQueue(work, &s.workers, queueOptions{maxQueued: 256, maxGroup: 8, gatherDelay: 2 * gatherDelay, alwaysDelay: true}, s.enrollAll)
+	s.networks.reset()
+	s.runPeriodically(work, enroll.RequestLifetime, s.networks.reset)
 	if !opts.Offline {
-		s.runPeriodically(work, heartbeatInterval, func() { s.beat(work) })
+		s.runPeriodically(work, heartbeatInterval, func() { s.heartbeat(work) })
 		s.runPeriodically(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush
 		s.runPeriodically(work, 5*time.Second, func() { s.FlushTokens(work) })
 		opened := s.opts.Now()
@@ -163,7 +163,7 @@ func (s *Store) prepare(ctx context.Context) error {
 		return s.run(ctx, reading, func(*tx) error { return nil })
 	}
 
-	return s.beat(ctx)
+	return s.heartbeat(ctx)
 }
 
 func (s *Store) runPeriodically(ctx context.Context, d time.Duration, f func()) {
@@ -202,12 +202,12 @@ func (s *Store) Close() error {
 }
 
 func (s *Store) disconnect() {
-	s.closed.Do(func() {
+	s.closeOnce.Do(func() {
 		s.stop()
 		s.workers.Wait()
 		s.pool.Close()
 		s.checkInPool.Close()
-		s.writer.Close()
+		s.writerPool.Close()
 	})
 }
 

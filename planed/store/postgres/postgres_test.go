@@ -31,7 +31,7 @@ func open(t testing.TB, dsn string, o Options) *Store {
 
 func openWithTimeouts(t testing.TB, dsn string, o Options) *Store {
 	t.Helper()
-	o.Create, o.gatherFor = true, cmp.Or(o.gatherFor, time.Millisecond)
+	o.Create, o.gatherDelay = true, cmp.Or(o.gatherDelay, time.Millisecond)
 	s, err := Open(t.Context(), secret.FromString(dsn), o)
 	must(t, err)
 	t.Cleanup(s.disconnect)

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Shared implements store.Replicas.
-func (s *Store) Shared(ctx context.Context, prefix string) (found []store.Record, err error) {
+// ListShared implements store.Replicas.
+func (s *Store) ListShared(ctx context.Context, prefix string) (found []store.Record, err error) {
 	var r store.Record
 	var name []byte
 	err = s.query(ctx, `SELECT name, revision, value FROM shared WHERE name >= $1 AND name < $2`,
@@ -20,8 +20,8 @@ func (s *Store) Shared(ctx context.Context, prefix string) (found []store.Record
 	return found, err
 }
 
-// Share implements store.Replicas.
-func (s *Store) Share(ctx context.Context, r store.Record) error {
+// PutShared implements store.Replicas.
+func (s *Store) PutShared(ctx context.Context, r store.Record) error {
 	sql := `UPDATE shared SET revision = $2, value = $3, expires = $4 WHERE name = $1 AND revision + 1 = $2`
 	if r.Revision == 0 {
 		sql = `INSERT INTO shared (name, revision, value, expires) VALUES ($1, $2, $3, $4) ON CONFLICT (name) DO NOTHING`

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// Report records which versions of a material a replica accepts.
-func (s *Store) Report(ctx context.Context, r rotation.Replica) error {
+// SaveReplicaReport records which versions of a material a replica accepts.
+func (s *Store) SaveReplicaReport(ctx context.Context, r rotation.ReplicaReport) error {
 	value, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -19,11 +19,11 @@ func (s *Store) Report(ctx context.Context, r rotation.Replica) error {
 	return err
 }
 
-// Replicas returns the replicas that have reported since the given time.
-func (s *Store) Replicas(ctx context.Context, kind string, since time.Time) (all []rotation.Replica, err error) {
+// ReplicaReports returns the replicas that have reported since the given time.
+func (s *Store) ReplicaReports(ctx context.Context, kind string, since time.Time) (all []rotation.ReplicaReport, err error) {
 	var value []byte
 	err = s.query(ctx, `SELECT value FROM report WHERE kind = $1 AND at >= $2 ORDER BY replica`, args{kind, micros(since)}, args{&value}, func() error {
-		all = append(all, rotation.Replica{})
+		all = append(all, rotation.ReplicaReport{})
 		return json.Unmarshal(value, &all[len(all)-1])
 	})
 	return all, err

@@ -22,7 +22,7 @@ const (
 )
 
 // requestValues returns the values to insert into requestTable.
-func requestValues(w *enroll.Waiting) args {
+func requestValues(w *enroll.PendingRequest) args {
 	installation := w.Installation.Hex()
 	if w.Readmission != nil {
 		installation = readmissionPrefix + installation
@@ -31,15 +31,15 @@ func requestValues(w *enroll.Waiting) args {
 		ledger.EncodeRequest(w.Request)}
 }
 
-// networks maps each client network to a random label, so that nothing derived from an IP address reaches the
+// networkLabels maps each client network to a random label, so that nothing derived from an IP address reaches the
 // database (R18). The map cannot grow without limit: approval requests are rate-limited, and the store clears the map
 // at intervals of enroll.RequestLifetime.
-type networks struct {
+type networkLabels struct {
 	sync.Mutex
 	labels map[enroll.Network]enroll.Network
 }
 
-func (n *networks) label(from enroll.Network) enroll.Network {
+func (n *networkLabels) label(from enroll.Network) enroll.Network {
 	n.Lock()
 	defer n.Unlock()
 	label, ok := n.labels[from]
@@ -50,7 +50,7 @@ func (n *networks) label(from enroll.Network) enroll.Network {
 	return label
 }
 
-func (n *networks) forget() {
+func (n *networkLabels) reset() {
 	n.Lock()
 	defer n.Unlock()
 	n.labels = map[enroll.Network]enroll.Network{}
@@ -61,12 +61,12 @@ func (n *networks) forget() {
 func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error {
 	queue := s.requests
 	if r.Readmission != nil {
-		queue = s.again
+		queue = s.readmissions
 	}
-	return queue.do(ctx, &enroll.Waiting{Request: r, Code: code, LastPollAt: r.At})
+	return queue.submit(ctx, &enroll.PendingRequest{Request: r, Code: code, LastPollAt: r.At})
 }
 
-func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) error {
+func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.PendingRequest]) error {
 	for _, j := range group {
 		j.work.From = s.networks.label(j.work.From)
 	}
@@ -77,7 +77,7 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 		var pending, again int64
 		t.query(`SELECT count(*) FILTER (WHERE NOT `+isReadmission+`), count(*) FILTER (WHERE `+isReadmission+`) FROM request`,
 			nil, args{&pending, &again}, nil)
-		t.exec(byIndex)
+		t.exec(disableSeqScan)
 		for _, j := range group {
 			n := &pending
 			if j.work.Readmission != nil {
@@ -90,26 +90,26 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 }
 
 // enroll adds a request to the table, and updates the length of its queue in *n.
-func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
+func (t *tx) enroll(w *enroll.PendingRequest, n *int64) error {
 	values := requestValues(w)
-	if t.count(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
+	if t.execCount(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
 		return store.ErrExists
 	}
 
-	*n -= t.count(`DELETE FROM request WHERE installation = $1 OR poll = $2`, values[1], values[2])
+	*n -= t.execCount(`DELETE FROM request WHERE installation = $1 OR poll = $2`, values[1], values[2])
 	if *n >= enroll.MaxPending {
-		*n -= t.relieve(w)
+		*n -= t.evictRequests(w)
 	}
 	if *n >= enroll.MaxPending {
-		return store.ErrFull
+		return store.ErrEnrollmentsFull
 	}
 
 	*n++
-	return t.exec(requestTable.insert(), values...)
+	return t.exec(requestTable.insertSQL(), values...)
 }
 
-// relieve evicts requests to make room for w, and returns how many it evicted. enroll.Table chooses which ones.
-func (t *tx) relieve(w *enroll.Waiting) int64 {
+// evictRequests evicts requests to make room for w, and returns how many it evicted. enroll.Table chooses which ones.
+func (t *tx) evictRequests(w *enroll.PendingRequest) int64 {
 	var table enroll.Table
 	var codes []secret.Digest
 	var code, network []byte
@@ -119,51 +119,51 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 	const queue = `SELECT code, network, heard, expires, looked FROM request WHERE ` + isReadmission + ` = $1 ORDER BY code`
 	t.query(queue, args{w.Readmission != nil}, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
-		old := &enroll.Waiting{Code: d, LastPollAt: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
+		old := &enroll.PendingRequest{Code: d, LastPollAt: timeOf(heard), Viewed: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
 		copy(old.From[:], network)
 		table.Add(old)
 		codes = append(codes, d)
 		return err
 	})
 
-	table.Add(&enroll.Waiting{Request: enroll.Request{At: w.At}})
+	table.Add(&enroll.PendingRequest{Request: enroll.Request{At: w.At}})
 	var gone [][]byte
 	for _, d := range codes {
-		if table.Code(d) == nil {
+		if table.ByCode(d) == nil {
 			gone = append(gone, []byte(d.Hex()))
 		}
 	}
 
 	// The DELETE tests the "looked" column again: a request must not be evicted if a person has viewed it since the
 	// query above.
-	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
+	return t.execCount(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
 }
 
 // Poll implements store.Enrollments. A machine that polls too often causes no additional writes.
-func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
+func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.PollResult, error) {
 	var waits bool
 	err := s.run(ctx, reading, func(t *tx) error {
 		key := []byte(poll.Hex())
 		var heard int64
-		t.exec(byIndex)
+		t.exec(disableSeqScan)
 		t.query(`SELECT true, heard FROM request WHERE poll = $1 AND expires > $2`, args{key, micros(now)}, args{&waits, &heard}, nil)
 		if waits && now.Sub(timeOf(heard)) >= enroll.PollInterval/2 {
-			t.limit()
+			t.queueTimeouts()
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE request SET heard = $2 WHERE poll = $1 AND heard = $3`, key, micros(now), heard)
 		}
 		return nil
 	})
 	if err != nil || waits {
-		return store.Polled{}, err
+		return store.PollResult{}, err
 	}
 
-	return s.Collect(ctx, poll, now)
+	return s.TakeApproval(ctx, poll, now)
 }
 
 // ImageRequests implements store.Enrollments.
 func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
-	requests, err := s.queue(ctx, false, now)
+	requests, err := s.pendingRequests(ctx, false, now)
 	if err != nil {
 		return nil, err
 	}
@@ -172,7 +172,7 @@ func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Requ
 
 // Readmissions implements store.Enrollments.
 func (s *Store) Readmissions(ctx context.Context, now time.Time) (readmissions []wire.Readmission, _ error) {
-	requests, err := s.queue(ctx, true, now)
+	requests, err := s.pendingRequests(ctx, true, now)
 	for _, r := range requests {
 		if r.Readmission != nil {
 			readmissions = append(readmissions, *r.Readmission)
@@ -181,8 +181,8 @@ func (s *Store) Readmissions(ctx context.Context, now time.Time) (readmissions [
 	return readmissions, err
 }
 
-// queue returns the unexpired requests for readmission, or those for approval.
-func (s *Store) queue(ctx context.Context, readmissions bool, now time.Time) (requests []enroll.Request, _ error) {
+// pendingRequests returns the unexpired requests for readmission, or those for approval.
+func (s *Store) pendingRequests(ctx context.Context, readmissions bool, now time.Time) (requests []enroll.Request, _ error) {
 	const query = `SELECT code, record FROM request WHERE expires > $1 AND ` + isReadmission + ` = $2`
 	err := s.run(ctx, reading, func(t *tx) error {
 		requests = nil
@@ -198,7 +198,7 @@ func (s *Store) queue(ctx context.Context, readmissions bool, now time.Time) (re
 	return requests, err
 }
 
-func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {
+func (t *tx) PinEnrollment(code secret.Digest, now time.Time) (w *enroll.PendingRequest) {
 	key := []byte(code.Hex())
 	var record []byte
 	t.err = t.query(`UPDATE request SET looked = true WHERE code = $1 AND expires > $2 RETURNING record`,
@@ -209,6 +209,6 @@ func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {
 	return w
 }
 
-func (t *tx) Decided(w *enroll.Waiting) {
-	t.write(`DELETE FROM request WHERE code = $1`, []byte(w.Code.Hex()))
+func (t *tx) RemoveEnrollment(w *enroll.PendingRequest) {
+	t.execLocked(`DELETE FROM request WHERE code = $1`, []byte(w.Code.Hex()))
 }

@@ -14,8 +14,8 @@ import (
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
-// embedded returns the migrations. The first one is version 1.
-func embedded() (all []string) {
+// embeddedMigrations returns the migrations. The first one is version 1.
+func embeddedMigrations() (all []string) {
 	names, _ := fs.Glob(migrationFiles, "migrations/*.sql") // embedded files are always readable
 	for _, name := range names {
 		b, _ := migrationFiles.ReadFile(name)
@@ -24,8 +24,8 @@ func embedded() (all []string) {
 	return all
 }
 
-// version returns the last migration that was applied, or 0.
-func (s *Store) version(ctx context.Context) (has int, err error) {
+// schemaVersion returns the last migration that was applied, or 0.
+func (s *Store) schemaVersion(ctx context.Context) (has int, err error) {
 	err = s.run(ctx, unguarded, func(t *tx) error { return t.query(`SELECT version FROM plane`, nil, args{&has}, nil) })
 	if hasCode(err, "42P01") { // no such table
 		return 0, nil
@@ -38,7 +38,7 @@ func (s *Store) version(ctx context.Context) (has int, err error) {
 func (s *Store) migrate(ctx context.Context, create bool) error {
 	var last error
 	for tried := -1; ; {
-		has, err := s.version(ctx)
+		has, err := s.schemaVersion(ctx)
 		switch {
 		case err != nil || has >= len(s.opts.migrations):
 			return err
@@ -49,11 +49,11 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		}
 
 		tried = has
-		last = s.run(ctx, mode{begin: beginWrite, limit: 10 * time.Minute, idle: answerFor, unguarded: true}, func(t *tx) error {
+		last = s.run(ctx, txMode{begin: beginWrite, timeout: 10 * time.Minute, idleTimeout: roundTripTimeout, unguarded: true}, func(t *tx) error {
 			// Use a short timeout, because all check-ins are blocked while a migration waits for a table lock.
 			if has > 0 {
 				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
-				if t.count(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
+				if t.execCount(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
 					return nil
 				}
 			}
@@ -62,14 +62,14 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 				return t.err
 			}
 
-			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
+			ctx, cancel := context.WithTimeout(ctx, t.mode.timeout)
 			defer cancel()
 
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
 			// Update the version after the migration has run, because some databases commit schema changes
 			// immediately.
 			t.exec(`UPDATE plane SET version = $1`, has+1)
-			return failed(err)
+			return wrapDBError(err)
 		})
 	}
 }

@@ -32,9 +32,9 @@ type joiner struct {
 
 func newJoiner(address string) joiner { return joiner{secret.New(""), secret.New("fm_"), address} }
 
-func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.Rotated, error) {
+func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.RotationOutcome, error) {
 	return s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: j.own.Digest(), At: at,
-		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
+		Join: &machine.JoinRequest{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
 }
 
 func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Validity) {
@@ -83,7 +83,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 
 	// The record belongs to the installation that has joined.
 	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), Credential: secret.New("").Digest()}, Base)
-	if err != nil || again.Outcome != machinecred.Living || again.Row.ID != b.ID {
+	if err != nil || again.Outcome != machinecred.AdmitInUse || again.Row.ID != b.ID {
 		t.Fatalf("%+v, %v", again, err)
 	}
 	if _, err := second.try(t, s, admitInAdvance(t, s), Base); !errors.Is(err, machine.ErrOtherRecord) {
@@ -108,7 +108,7 @@ func admissionExpires(t *testing.T, f Fixture) { // R7
 		if out := b.send(t, s, sec, end); out.Validity != machinecred.Unknown {
 			t.Errorf("a check after the expiry: %+v", out)
 		}
-		validity, err := s.Material(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
+		validity, err := s.AuthenticateFetch(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
 		if err != nil || validity != machinecred.Unknown {
 			t.Errorf("a request for material after the expiry: %v, %v", validity, err)
 		}

@@ -56,7 +56,7 @@ func auditPrune(t *testing.T, f Fixture) {
 		"missing entries": {2, audit.Head(last)},
 		"a later entry":   {1, wire.AuditHead{Seq: 9999, Hash: last.Hash}},
 	} {
-		if n, err := prune(c.from, c.through); n != 0 || !errors.Is(err, store.ErrAuditCopy) {
+		if n, err := prune(c.from, c.through); n != 0 || !errors.Is(err, store.ErrAuditCopyMismatch) {
 			t.Errorf("removal with a copy that has %s: %d entries removed, %v, want ErrAuditCopy", name, n, err)
 		}
 	}
@@ -77,7 +77,7 @@ func auditPrune(t *testing.T, f Fixture) {
 
 		head, size := audit.Head(last), 0
 		for _, e := range rest.Entries {
-			if head, err = audit.Next(head, e); err != nil {
+			if head, err = audit.VerifyNext(head, e); err != nil {
 				t.Fatalf("%s: %v", when, err)
 			}
 			size++

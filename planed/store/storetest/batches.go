@@ -138,7 +138,7 @@ func (r *rollout) submit(round int, boxes ...*Box) []store.OrderResult {
 }
 
 // single submits one order as a batch of its own.
-func (r *rollout) single(b *Box, id string, by machine.By, change func(*wire.OrderSubmission)) store.OrderResult {
+func (r *rollout) single(b *Box, id string, by machine.Requester, change func(*wire.OrderSubmission)) store.OrderResult {
 	r.Helper()
 	o := orderFor(b, id)
 	if change != nil {
@@ -180,7 +180,7 @@ func (r *rollout) exits(b *Box, id string, code int) {
 	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, Exit: &code})
 }
 
-func (r *rollout) orders(f store.OrderFilter, by machine.By) []*order.Order {
+func (r *rollout) orders(f store.OrderFilter, by machine.Requester) []*order.Order {
 	r.Helper()
 	f.Limit, f.Now = 1000, r.now
 	all, _, err := r.s.Orders(r.Context(), f, by)
@@ -238,7 +238,7 @@ func canariesGoFirst(t *testing.T, f Fixture) {
 	f.Crash(t, r.s)
 
 	r.s = f.Open(t)
-	if !b[2].send(t, r.s, b[2].Secret, Base).Orders {
+	if !b[2].send(t, r.s, b[2].Secret, Base).HasOrders {
 		t.Error("a check does not announce the order that the pacing holds")
 	}
 
@@ -365,7 +365,7 @@ func repeatedSubmissionChangesNothing(t *testing.T, f Fixture) {
 	unknown := &Box{ID: wire.NewMachineID()}
 	for _, known := range []bool{false, true} {
 		results, err := r.try(0, r.boxes[0], unknown, r.boxes[0])
-		if err != nil || results[0].Known != known || !errors.Is(results[1].Err, store.ErrNotFound) || !results[2].Known {
+		if err != nil || results[0].AlreadyStored != known || !errors.Is(results[1].Err, store.ErrNotFound) || !results[2].AlreadyStored {
 			t.Fatalf("%+v, %v", results, err)
 		}
 	}

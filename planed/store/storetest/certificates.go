@@ -27,12 +27,12 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	key, thiefs := secret.FromString("key").Digest(), secret.FromString("thief's").Digest()
 	seq := uint64(0)
 
-	checkIn := func(by machine.Proof) machinecred.Validity {
+	checkIn := func(by machine.PresentedCredential) machinecred.Validity {
 		t.Helper()
 		seq++
 		did, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: id,
-			CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
+			CheckIn: machine.CheckIn{Presented: by, Header: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.ReportedRunning}}, nil
 			},
@@ -47,8 +47,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	certify := func(bearer, presented, key secret.Digest) machinecred.Validity {
 		t.Helper()
 		did, err := s.Certify(ctx, store.Certification{
-			Machine:       id,
-			Certification: machine.Certification{Bearer: bearer, Presented: presented, Key: key, Until: Base.Add(8 * time.Hour), At: Base},
+			Machine:     id,
+			CertRequest: machine.CertRequest{Bearer: bearer, PresentedKey: presented, NewKey: key, ExpiresAt: Base.Add(8 * time.Hour), At: Base},
 		})
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
@@ -58,7 +58,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	ask := func(r machinecred.Kind) {
 		t.Helper()
-		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Ask: &machine.Request{Kind: "rotate", CredentialKind: r}}); err != nil {
+		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Request: &machine.Request{Kind: "rotate", CredentialKind: r}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,12 +74,12 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 			t.Errorf("%s: standing %d, want %d", what, got, want)
 		}
 	}
-	cert := machine.Proof{Digest: key, Key: true}
+	cert := machine.PresentedCredential{Digest: key, IsKey: true}
 
 	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Current)
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
 	is("an unknown machine", func() machinecred.Validity {
-		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Certification: machine.Certification{Bearer: one, Key: key}})
+		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", CertRequest: machine.CertRequest{Bearer: one, NewKey: key}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +90,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the first key", certify(one, secret.Digest{}, key), machinecred.Current)
 	crash()
 	is("the bearer secret, before the key is used", checkIn(machine.Bearer(one)), machinecred.Current)
-	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
+	if n, err := s.CertificateLifetimes(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 
@@ -100,8 +100,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Barred)
 	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
-	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
-		n.Machines != 1 || n.CountByBound[0] != 0 || n.CountByBound[1] != 1 || n.LeftS != 8*3600 {
+	if n, err := s.CertificateLifetimes(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
+		n.Machines != 1 || n.CountByBound[0] != 0 || n.CountByBound[1] != 1 || n.TotalSecondsLeft != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 
@@ -132,19 +132,19 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	crash()
 	is("the next generation", checkIn(machine.Bearer(two)), machinecred.Current)
 	is("the old key", checkIn(cert), machinecred.Behind)
-	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
+	if n, err := s.CertificateLifetimes(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 
 	ask(machinecred.MutualTLS)
 	if _, err := s.Certify(ctx, store.Certification{
-		Machine:       id,
-		Certification: machine.Certification{Bearer: two, Key: key, At: Base},
+		Machine:     id,
+		CertRequest: machine.CertRequest{Bearer: two, NewKey: key, At: Base},
 	}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}
 
-	again := machine.Proof{Digest: thiefs, Key: true}
+	again := machine.PresentedCredential{Digest: thiefs, IsKey: true}
 	is("another key", certify(two, secret.Digest{}, thiefs), machinecred.Current)
 	is("the new key's first use", checkIn(again), machinecred.Next)
 	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {

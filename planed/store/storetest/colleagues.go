@@ -17,7 +17,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	mo := authorOf(t, r.s, join(t, r.s, "mo", wire.RoleMember, "SHA256:m"))
 	job := authorOf(t, r.s, tokenOf(t, r.s, mo))
 
-	submit := func(by machine.By, submitter string, round int) error {
+	submit := func(by machine.Requester, submitter string, round int) error {
 		sub := &wire.BatchSubmission{ID: "up", Submitter: submitter, Size: 2, Round: round}
 		for _, b := range r.boxes {
 			sub.Orders = append(sub.Orders, orderFor(b, roundID(round)))

@@ -27,7 +27,7 @@ func newApplicant() applicant {
 }
 
 func (a applicant) digest() secret.Digest {
-	d, _, _ := enroll.Digest(a.code)
+	d, _, _ := enroll.DigestCode(a.code)
 	return d
 }
 
@@ -62,17 +62,17 @@ func apply(t testing.TB, s store.Store, at time.Time) applicant {
 func enrollments(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
-	decide := func(a applicant, by machine.By, approve bool) (store.Decided, error) {
+	decide := func(a applicant, by machine.Requester, approve bool) (store.DecisionResult, error) {
 		return s.Decide(ctx, store.Decision{By: by, At: Base, Code: a.digest(), Approve: approve, SealedSigner: []byte("signer")})
 	}
-	poll := func(a applicant, at time.Time) (store.Polled, error) { return s.Poll(ctx, a.poll.Digest(), at) }
+	poll := func(a applicant, at time.Time) (store.PollResult, error) { return s.Poll(ctx, a.poll.Digest(), at) }
 
 	a := apply(t, s, Base)
 	if p, err := poll(a, Base); err != nil || p.Machine != "" {
 		t.Fatal(p, err)
 	}
 
-	r, err := s.Look(ctx, a.digest(), Member, Base)
+	r, err := s.LookUpCode(ctx, a.digest(), Member, Base)
 	if err != nil || r.Report.Host != "box" {
 		t.Fatal(r, err)
 	}
@@ -85,7 +85,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	f.Crash(t, s)
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
-	if err != nil || did.Outcome != machinecred.Made || did.Row.Owner != "mo" ||
+	if err != nil || did.Outcome != machinecred.AdmitNew || did.Row.Owner != "mo" ||
 		string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.Current != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
@@ -113,7 +113,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	}
 
 	for name, x := range map[string]applicant{"used": used, "denied": denied, "expired": expired, "replaced": replaced, "unknown": newApplicant()} {
-		_, lookErr := s.Look(ctx, x.digest(), Member, Base)
+		_, lookErr := s.LookUpCode(ctx, x.digest(), Member, Base)
 		_, approveErr := decide(x, Member, true)
 		_, denyErr := decide(x, Member, false)
 		for _, err := range []error{lookErr, approveErr, denyErr} {
@@ -143,14 +143,14 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		}
 
 		asking.Wait()
-		_, err1 := s.Look(ctx, first.digest(), Owner, Base)
-		_, err2 := s.Look(ctx, second.digest(), Owner, Base)
+		_, err1 := s.LookUpCode(ctx, first.digest(), Owner, Base)
+		_, err2 := s.LookUpCode(ctx, second.digest(), Owner, Base)
 		if (err1 == nil) == (err2 == nil) {
 			t.Fatalf("two requests with the same poll secret: %v, %v; want one request", err1, err2)
 		}
 	}
 
-	if r, err := s.Look(ctx, again.digest(), Owner, Base); err != nil || r.Credential != again.cred.Digest() {
+	if r, err := s.LookUpCode(ctx, again.digest(), Owner, Base); err != nil || r.Credential != again.cred.Digest() {
 		t.Fatal(r, err)
 	}
 
@@ -168,7 +168,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		t.Fatal(err)
 	}
 
-	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != machinecred.Replaced {
+	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != machinecred.AdmitReplaced {
 		t.Fatal(did, err)
 	}
 
@@ -176,7 +176,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	// (R23).
 	if c, err := s.CheckIn(ctx, store.CheckIn{
 		Machine: did.Row.ID,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Header: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
 	}); err != nil || c.Validity != machinecred.Current {
 		t.Fatal(c, err)
@@ -188,7 +188,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		t.Fatal(err)
 	}
 
-	var living *store.LivingError
+	var living *store.AlreadyAdmittedError
 	if _, err := decide(thief, Owner, true); !errors.As(err, &living) || living.Machine != did.Row.ID {
 		t.Fatal(err)
 	}
@@ -230,40 +230,40 @@ func guesses(t *testing.T, f Fixture) { // R7
 
 	var looked atomic.Int64
 	var wg sync.WaitGroup
-	for range 3 * enroll.MaxWrong {
+	for range 3 * enroll.MaxWrongCodes {
 		wg.Go(func() {
-			var blocked *store.BlockedError
-			switch _, err := s.Look(ctx, newApplicant().digest(), Member, Base); {
+			var blocked *store.TooManyGuessesError
+			switch _, err := s.LookUpCode(ctx, newApplicant().digest(), Member, Base); {
 			case errors.Is(err, store.ErrNoCode):
 				looked.Add(1)
-			case !errors.As(err, &blocked) || blocked.Wait != enroll.Window:
+			case !errors.As(err, &blocked) || blocked.Wait != enroll.GuessWindow:
 				t.Error(err)
 			}
 		})
 	}
 
 	wg.Wait()
-	if n := looked.Load(); n != enroll.MaxWrong {
-		t.Fatalf("%d codes were looked up, want %d", n, enroll.MaxWrong)
+	if n := looked.Load(); n != enroll.MaxWrongCodes {
+		t.Fatalf("%d codes were looked up, want %d", n, enroll.MaxWrongCodes)
 	}
 
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer func() { s.Close() }()
 
-	var blocked *store.BlockedError
-	_, lookErr := s.Look(ctx, real.digest(), Member, Base)
+	var blocked *store.TooManyGuessesError
+	_, lookErr := s.LookUpCode(ctx, real.digest(), Member, Base)
 	_, decideErr := s.Decide(ctx, store.Decision{By: Member, At: Base, Code: real.digest(), Approve: true})
 	if !errors.As(lookErr, &blocked) || !errors.As(decideErr, &blocked) {
 		t.Fatal("correct code after too many wrong ones, want BlockedError:", lookErr, decideErr)
 	}
 
-	if _, err := s.Look(ctx, real.digest(), Other, Base); err != nil {
+	if _, err := s.LookUpCode(ctx, real.digest(), Other, Base); err != nil {
 		t.Fatal("another person is blocked too:", err)
 	}
 
-	late := apply(t, s, Base.Add(enroll.Window))
-	if _, err := s.Look(ctx, late.digest(), Member, Base.Add(enroll.Window)); err != nil {
+	late := apply(t, s, Base.Add(enroll.GuessWindow))
+	if _, err := s.LookUpCode(ctx, late.digest(), Member, Base.Add(enroll.GuessWindow)); err != nil {
 		t.Fatal("the person is still blocked after the window:", err)
 	}
 
@@ -272,14 +272,14 @@ func guesses(t *testing.T, f Fixture) { // R7
 	join(t, s, Member.Person, wire.RoleMember, "SHA256:m")
 
 	// A sole owner cannot be locked, so an unlock with Since must also work for a person who is not locked.
-	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, Since: Base.Add(time.Hour)}}} {
+	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, RevokeSince: Base.Add(time.Hour)}}} {
 		for _, c := range unlock {
 			if _, err := s.ChangePerson(ctx, change(c, Member.Person)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		for range enroll.MaxWrong {
-			if _, err := s.Look(ctx, newApplicant().digest(), Member, Base); !errors.Is(err, store.ErrNoCode) {
+		for range enroll.MaxWrongCodes {
+			if _, err := s.LookUpCode(ctx, newApplicant().digest(), Member, Base); !errors.Is(err, store.ErrNoCode) {
 				t.Fatal("the person is still blocked after an unlock:", err)
 			}
 		}
@@ -300,7 +300,7 @@ func floods(t *testing.T, f Fixture) { // R7
 		}
 	}
 
-	if _, err := s.Look(t.Context(), machines[0].digest(), Member, Base); err != nil {
+	if _, err := s.LookUpCode(t.Context(), machines[0].digest(), Member, Base); err != nil {
 		t.Fatal(err)
 	}
 
@@ -392,7 +392,7 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 		t.Fatal(err)
 	}
 
-	if got, err := s.AdmittedAs(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.Taken {
+	if got, err := s.AdmittedAs(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.HasOtherCredential {
 		t.Fatalf("want the installation taken for another credential, got %+v, %v", got, err)
 	}
 

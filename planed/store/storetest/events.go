@@ -38,8 +38,8 @@ func recordedEvents(t *testing.T, f Fixture) {
 	b.send(t, s, b.Secret, hour(1))
 
 	for range 2 {
-		err := errors.Join(s.RecordPresence(ctx, []history.Presence{{Machine: b.ID, Absent: true, LastCheckIn: hour(1)}}),
-			s.RecordStart(ctx, machine.Epoch{Alive: hour(2), Opened: hour(4)}, hour(4)))
+		err := errors.Join(s.RecordPresence(ctx, []history.PresenceObservation{{Machine: b.ID, Absent: true, LastCheckIn: hour(1)}}),
+			s.RecordStart(ctx, machine.Epoch{LastAliveAt: hour(2), OpenedAt: hour(4)}, hour(4)))
 		if err != nil {
 			t.Fatal(err)
 		}

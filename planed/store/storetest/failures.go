@@ -23,7 +23,7 @@ func (r *rollout) unresolved(want ...string) {
 	}
 }
 
-func (r *rollout) dismisses(d wire.Dismissal, by machine.By, want int) {
+func (r *rollout) dismisses(d wire.Dismissal, by machine.Requester, want int) {
 	r.Helper()
 	if n, err := r.s.DismissOrders(r.Context(), d, by, r.now); n != want || err != nil {
 		r.Errorf("%+v dismisses %d orders, want %d: %v", d, n, want, err)
@@ -112,7 +112,7 @@ func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
 	colleague := authorOf(t, r.s, join(t, r.s, "mia", wire.RoleOperator, "SHA256:m"))
 	web, db := r.boxes[0], r.boxes[1]
 
-	run := func(b *Box, id, key string, by machine.By, exit int) {
+	run := func(b *Box, id, key string, by machine.Requester, exit int) {
 		t.Helper()
 		r.single(b, id, by, func(o *wire.OrderSubmission) {
 			if key != "" {

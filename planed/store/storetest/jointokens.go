@@ -16,8 +16,8 @@ import (
 func joinTokens(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	token := secret.New(wire.JoinTokenPrefix).Digest()
-	adopt := func(kind string, h engine.Holding, at time.Time) error {
-		_, err := s.Steer(t.Context(), kind, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(h, nil, at) })
+	adopt := func(kind string, h engine.VersionDigest, at time.Time) error {
+		_, err := s.UpdateRotation(t.Context(), kind, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(h, nil, at) })
 		return err
 	}
 
@@ -36,7 +36,7 @@ func joinTokens(t *testing.T, f Fixture) { // R26
 	if _, err := s.JoinToken(t.Context(), token, later); err != nil {
 		t.Error(err)
 	}
-	if err := s.EndImageToken(t.Context(), token, Member, later); err != nil {
+	if err := s.RevokeImageToken(t.Context(), token, Member, later); err != nil {
 		t.Error(err)
 	}
 	if _, err := s.JoinToken(t.Context(), token, later); !errors.Is(err, store.ErrNotFound) {

@@ -48,7 +48,7 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 	for range n {
 		b := &Box{ID: wire.NewMachineID(), Secret: secret.New("fm_")}
 		r, _ := machine.New(b.ID, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, Base)
-		r.Credential.Proven = true
+		r.Credential.EverAccepted = true
 		boxes, rows = append(boxes, b), append(rows, r)
 	}
 	if err == nil {

@@ -45,7 +45,7 @@ func selected(t *testing.T, s store.Store, sel store.Selection) string {
 
 func selectionFollowsChanges(t *testing.T, f Fixture) {
 	s, now := f.Open(t), Base.Add(time.Hour)
-	add := func(by machine.By, name, env string, lastCheckIn time.Time, blockers ...string) *Box {
+	add := func(by machine.Requester, name, env string, lastCheckIn time.Time, blockers ...string) *Box {
 		b := newBox(t, s, by)
 		mustEdit(t, s, b.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
 		b.Body = Running(blockers...)
@@ -73,7 +73,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 
 	check := func() {
 		for name, want := range map[string]bool{"old": true, "gone": true, "web": false, "web2": false, "new": false} {
-			if got, err := s.IsRetired(t.Context(), name); got != want || err != nil {
+			if got, err := s.IsNameRetired(t.Context(), name); got != want || err != nil {
 				t.Errorf("IsRetired(%q) = %t, %v, want %t", name, got, err, want)
 			}
 		}
@@ -107,7 +107,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 
 		c, err := s.MachineStats(t.Context(), store.Selection{Now: now}, "env")
 		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, Never: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
-			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Rest.All != 2 || c.Blockers["disk_floor"] != 1 {
+			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Ungrouped.All != 2 || c.Blockers["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
 		}
 

@@ -10,18 +10,18 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func (b *Box) sendRequest(t *testing.T, s store.Store, kind string, lines int) machine.Asked {
+func (b *Box) sendRequest(t *testing.T, s store.Store, kind string, lines int) machine.PendingRequests {
 	t.Helper()
-	r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Ask: &machine.Request{Kind: kind, Lines: lines}})
+	r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Request: &machine.Request{Kind: kind, LogLines: lines}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return r.Asked
+	return r.Pending
 }
 
-func (b *Box) upload(t *testing.T, s store.Store, request time.Time, text string) (store.LogUploaded, error) {
-	return s.UploadLog(t.Context(), store.LogUpload{Request: request,
-		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, MinInterval: machine.Floor},
+func (b *Box) upload(t *testing.T, s store.Store, request time.Time, text string) (store.LogUploadResult, error) {
+	return s.UploadLog(t.Context(), store.LogUpload{RequestedAt: request,
+		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, MinInterval: machine.IntervalFloor},
 		Content:        func() ([]byte, bool, error) { return []byte(text), false, nil }})
 }
 
@@ -56,10 +56,10 @@ func uploads(t *testing.T, f Fixture) { // R16
 
 	f.Crash(t, s)
 	s = f.Open(t)
-	if got := b.send(t, s, b.Secret, Base).Asked; got != (machine.Asked{}) {
+	if got := b.send(t, s, b.Secret, Base).Asked; got != (machine.PendingRequests{}) {
 		t.Fatal(got)
 	}
-	for _, by := range []machine.By{Member, Owner} {
+	for _, by := range []machine.Requester{Member, Owner} {
 		if log, err := s.Log(t.Context(), b.ID, by, Base.Add(wire.LogLifetime-1)); err != nil || string(log.Packed) != "the log" {
 			t.Fatal(log, err)
 		}
@@ -84,8 +84,8 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 		}
 	}
 
-	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, MinInterval: machine.Floor,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
+	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, MinInterval: machine.IntervalFloor,
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {
 		t.Fatal("want an accepted check that reports the pending log request, got", did, err)

@@ -23,12 +23,12 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 	b.Seq++
 	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID,
 		CheckIn: machine.CheckIn{
-			Presented: machine.Bearer(b.Secret.Digest()),
-			Mark:      wire.CheckHeader{Instance: b.Instance, Seq: b.Seq},
-			Digest:    [16]byte{1},
-			At:        at,
-			Gate:      version,
-			Retiring:  retiring,
+			Presented:    machine.Bearer(b.Secret.Digest()),
+			Header:       wire.CheckHeader{Instance: b.Instance, Seq: b.Seq},
+			BodyDigest:   [16]byte{1},
+			At:           at,
+			GateVersion:  version,
+			GateRetiring: retiring,
 		},
 		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Validity != machinecred.Current {
@@ -38,7 +38,7 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 
 func steer(t *testing.T, s store.Store, f func(*engine.State) ([]audit.Event, error)) engine.State {
 	t.Helper()
-	st, err := s.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, f)
+	st, err := s.UpdateRotation(t.Context(), wire.MaterialGate, secret.Digest{}, f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,18 +46,20 @@ func steer(t *testing.T, s store.Store, f func(*engine.State) ([]audit.Event, er
 }
 
 var (
-	one = engine.Holding{Version: 1, Digest: secret.New("fg_").Digest()}
-	two = engine.Holding{Version: 2, Digest: secret.New("fg_").Digest()}
+	one = engine.VersionDigest{Version: 1, Digest: secret.New("fg_").Digest()}
+	two = engine.VersionDigest{Version: 2, Digest: secret.New("fg_").Digest()}
 )
 
 // rollTo starts a rotation from version 1 to version 2 and advances it to the "roll" step.
 func rollTo(t *testing.T, s store.Store) {
 	t.Helper()
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(one, nil, Base) })
-	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Start(engine.Begin{By: Owner.Actor}, Base) })
-	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return nil, st.Made(two) })
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) {
-		ev, _ := st.Advance(engine.Facts{Ready: true}, Base)
+		return st.Start(engine.StartRequest{By: Owner.Actor}, Base)
+	})
+	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return nil, st.RecordNewValue(two) })
+	steer(t, s, func(st *engine.State) ([]audit.Event, error) {
+		ev, _ := st.Advance(engine.Facts{ReplicasReady: true}, Base)
 		return ev, nil
 	})
 }
@@ -82,33 +84,33 @@ func gateUses(t *testing.T, f Fixture) { // R26
 		t.Fatal(err)
 	}
 
-	s.CallerUsed(wire.MaterialGate, wire.PathEnroll, Base.Add(5*time.Second))
-	s.CallerUsed(wire.MaterialGate, wire.PathEnroll, Base.Add(6*time.Second))
-	s.MachineUsed(wire.MaterialGate, behind.ID, Base.Add(7*time.Second))
-	s.MachineUsed(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
+	s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, Base.Add(5*time.Second))
+	s.RecordCallerUse(wire.MaterialGate, wire.PathEnroll, Base.Add(6*time.Second))
+	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base.Add(7*time.Second))
+	s.RecordMachineUse(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
 
 	look := func(s store.Store) {
 		t.Helper()
-		got, err := s.Tally(t.Context(), wire.MaterialGate, holding(2), nil)
-		if want := (engine.Tally{All: 2, Moved: 1, Behind: 1, Uses: 5, Last: Base.Add(7 * time.Second)}); err != nil || got != want {
+		got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(2), nil)
+		if want := (engine.Tally{Total: 2, Moved: 1, Behind: 1, RetiringUses: 5, LastUseAt: Base.Add(7 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally %+v, want %+v", got, want)
 		}
 
-		got, err = s.Tally(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
-		if want := (engine.Tally{All: 2, Moved: 1, Left: 1, Uses: 5, Last: Base.Add(2 * time.Second)}); err != nil || got != want {
+		got, err = s.TallyMachines(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
+		if want := (engine.Tally{Total: 2, Moved: 1, Excluded: 1, RetiringUses: 5, LastUseAt: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
 
-		if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
-			c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
+		if c, err := s.UsageByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
+			c[0] != (engine.PathUsage{Path: wire.PathEnroll, Uses: 2, LastUseAt: Base.Add(6 * time.Second)}) {
 			t.Errorf("callers: %+v", c)
 		}
-		if names, err := s.Behind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
+		if names, err := s.MachinesBehind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
 			t.Errorf("behind: %v, %v", names, err)
 		}
 
 		r, err := s.Machine(t.Context(), behind.ID)
-		if err != nil || r.Gate != 1 || r.GateUses != (machine.Uses{Count: 4, Last: Base.Add(7 * time.Second)}) {
+		if err != nil || r.GateVersion != 1 || r.GateUses != (machine.RetiringUses{Count: 4, LastAt: Base.Add(7 * time.Second)}) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}
@@ -124,26 +126,26 @@ func gateUses(t *testing.T, f Fixture) { // R26
 
 	// A crash loses the unflushed use counts, but keeps the version that the machine last presented.
 	gated(t, s, behind, 2, false, Base.Add(8*time.Second))
-	s.MachineUsed(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
+	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
 	f.Crash(t, s)
 
 	s = f.Open(t)
-	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.Gate != 2 {
+	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.GateVersion != 2 {
 		t.Errorf("%+v, %v", r, err)
 	}
 
 	// Aborting changes which version is retiring, so the use count restarts at zero.
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.Actor, nil, Base) })
-	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 0 || got.Behind != 2 || !got.Last.IsZero() {
+	if got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 0 || got.Behind != 2 || !got.LastUseAt.IsZero() {
 		t.Errorf("after the abort: %+v", got)
 	}
 
-	if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
+	if c, err := s.UsageByPath(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
 		t.Errorf("after the abort: %+v", c)
 	}
 
-	s.MachineUsed(wire.MaterialGate, behind.ID, Base)
-	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 1 || !got.Last.Equal(Base) {
+	s.RecordMachineUse(wire.MaterialGate, behind.ID, Base)
+	if got, err := s.TallyMachines(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.RetiringUses != 1 || !got.LastUseAt.Equal(Base) {
 		t.Errorf("after one new use: %+v, %v", got, err)
 	}
 	s.Close()
@@ -161,14 +163,14 @@ func steering(t *testing.T, f Fixture) { // R26
 	}
 
 	refuse := errors.New("no")
-	if _, err := s.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) {
+	if _, err := s.UpdateRotation(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) {
 		st.Run.Step = wire.StepNarrow
 		return []audit.Event{{Action: "x"}}, refuse
 	}); !errors.Is(err, refuse) {
 		t.Fatal(err)
 	}
 
-	if _, err := s.Steer(t.Context(), wire.MaterialGate, secret.New("fs_").Digest(), func(st *engine.State) ([]audit.Event, error) {
+	if _, err := s.UpdateRotation(t.Context(), wire.MaterialGate, secret.New("fs_").Digest(), func(st *engine.State) ([]audit.Event, error) {
 		return st.Abort("person:gone", nil, Base)
 	}); !errors.Is(err, store.ErrSessionEnded) {
 		t.Fatal(err)
@@ -179,8 +181,8 @@ func steering(t *testing.T, f Fixture) { // R26
 		t.Fatalf("%+v, %v", st.Run, err)
 	}
 
-	if _, err := s.Steer(t.Context(), wire.MaterialGate, session, func(st *engine.State) ([]audit.Event, error) {
-		return st.Leave(Owner.Actor, []string{wire.PathCheckIn}, Base)
+	if _, err := s.UpdateRotation(t.Context(), wire.MaterialGate, session, func(st *engine.State) ([]audit.Event, error) {
+		return st.Exclude(Owner.Actor, []string{wire.PathCheckIn}, Base)
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -188,9 +190,9 @@ func steering(t *testing.T, f Fixture) { // R26
 	f.Crash(t, s)
 	s = f.Open(t)
 	st, err = s.RotationState(t.Context(), wire.MaterialGate)
-	if err != nil || !st.Running() || st.Target() != 2 || st.Retiring() != 1 ||
-		!st.Left(wire.PathCheckIn) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
-		!st.Run.StartedAt.Equal(Base) || st.Run.By != Owner.Actor {
+	if err != nil || !st.Running() || st.TargetVersion() != 2 || st.RetiringVersion() != 1 ||
+		!st.IsExcluded(wire.PathCheckIn) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
+		!st.Run.StartedAt.Equal(Base) || st.Run.StartedBy != Owner.Actor {
 		t.Fatalf("%+v, %+v, %v", st, st.Run, err)
 	}
 
@@ -209,13 +211,13 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 
 	ask := func(id string, key secret.Text, want machinecred.Validity) {
 		t.Helper()
-		if got, err := s.Material(t.Context(), id, machine.Bearer(key.Digest()), Base, 0); err != nil || got != want {
+		if got, err := s.AuthenticateFetch(t.Context(), id, machine.Bearer(key.Digest()), Base, 0); err != nil || got != want {
 			t.Errorf("standing %v, %v, want %v", got, err, want)
 		}
 	}
 
 	ask(b.ID, b.Secret, machinecred.Current) // the first use marks the credential as proven
-	if r, err := s.Machine(t.Context(), b.ID); err != nil || !r.Credential.Proven {
+	if r, err := s.Machine(t.Context(), b.ID); err != nil || !r.Credential.EverAccepted {
 		t.Errorf("%+v, %v", r, err)
 	}
 

@@ -26,7 +26,7 @@ type modelBox struct {
 
 func (m *modelBox) want(gen int) machinecred.Validity {
 	switch {
-	case gen > len(m.secrets), gen < m.current-machinecred.Kept:
+	case gen > len(m.secrets), gen < m.current-machinecred.MaxSuperseded:
 		return machinecred.Unknown
 	case m.deleted:
 		return machinecred.Revoked
@@ -59,7 +59,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			"admit": func(rt *rapid.T) {
 				m := &modelBox{inst: secret.New("").Digest(), secrets: []secret.Text{secret.New("fm_")}, current: 1}
 				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, Credential: m.secrets[0].Digest()}, now)
-				if err != nil || a.Outcome != machinecred.Made {
+				if err != nil || a.Outcome != machinecred.AdmitNew {
 					rt.Fatal(a, err)
 				}
 				m.box = &Box{ID: a.Row.ID, Instance: "a", Body: Running()}
@@ -76,7 +76,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				switch {
 				case err != nil || a.Row.ID != m.box.ID:
 					rt.Fatal(a, err)
-				case m.proven && a.Outcome != machinecred.Living, !m.proven && a.Outcome != machinecred.Replaced:
+				case m.proven && a.Outcome != machinecred.AdmitInUse, !m.proven && a.Outcome != machinecred.AdmitReplaced:
 					rt.Fatal(a.Outcome)
 				case !m.proven:
 					m.secrets = []secret.Text{next}
@@ -153,7 +153,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 						}
 					case err != nil:
 						rt.Fatal(err)
-					case r.Credential.Generation != int64(m.current) || r.Credential.Proven != m.proven:
+					case r.Credential.Generation != int64(m.current) || r.Credential.EverAccepted != m.proven:
 						rt.Fatalf("%+v, model %+v", r.Credential, m)
 					}
 				}

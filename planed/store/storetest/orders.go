@@ -16,7 +16,7 @@ import (
 )
 
 // submit submits an order that expires after an hour.
-func submit(t *testing.T, s store.Store, b *Box, id string, by machine.By, change func(*wire.OrderSubmission)) *order.Order {
+func submit(t *testing.T, s store.Store, b *Box, id string, by machine.Requester, change func(*wire.OrderSubmission)) *order.Order {
 	t.Helper()
 	sub := &wire.OrderSubmission{
 		Machine:       b.ID,
@@ -46,7 +46,7 @@ func (b *Box) request(at time.Time) store.MachineRequest {
 // none.
 func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) string {
 	t.Helper()
-	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{Have: have, Idle: len(have) == 0})
+	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{OrderIDs: have, Idle: len(have) == 0})
 	if err != nil || did.Validity != machinecred.Current {
 		t.Fatal(did.Validity, err)
 	}
@@ -122,10 +122,10 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 	if n := s.CountOrders(); n.Waiting != 1 || n.Claimed != 1 || n.Bytes != int64(len("sealed b")+len("sealed c")) {
 		t.Errorf("%+v", n)
 	}
-	if r := row(t, s, b.ID); r.Waiting != 1 || r.Claimed != 1 {
-		t.Errorf("unexpected order counts: %d waiting, %d claimed", r.Waiting, r.Claimed)
+	if r := row(t, s, b.ID); r.WaitingOrders != 1 || r.ClaimedOrders != 1 {
+		t.Errorf("unexpected order counts: %d waiting, %d claimed", r.WaitingOrders, r.ClaimedOrders)
 	}
-	if out := b.send(t, s, b.Secret, Base); !out.Orders {
+	if out := b.send(t, s, b.Secret, Base); !out.HasOrders {
 		t.Error("a check does not announce the order")
 	}
 
@@ -198,12 +198,12 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 		t.Error(o, created, err)
 	}
 
-	if _, _, err := s.SubmitOrder(t.Context(), sub, Other, Base); !errors.Is(err, order.ErrTaken) {
+	if _, _, err := s.SubmitOrder(t.Context(), sub, Other, Base); !errors.Is(err, order.ErrIDTaken) {
 		t.Errorf("unexpected result when another person submits the same order: %v", err)
 	}
 
 	sub.ContentDigest = secret.FromString("other").Digest().Hex()
-	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrTaken) {
+	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrIDTaken) {
 		t.Error(err)
 	}
 
@@ -348,7 +348,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 	}
 
 	submit(t, s, other, "theirs", Other, nil)
-	list := func(filter store.OrderFilter, by machine.By) (ids []string) {
+	list := func(filter store.OrderFilter, by machine.Requester) (ids []string) {
 		t.Helper()
 		filter.Limit, filter.Now = 2, Base
 		for range 10 {
@@ -372,7 +372,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 	all := []string{"theirs", "o4", "o3", "o2", "o1", "o0"}
 	for _, c := range []struct {
 		filter store.OrderFilter
-		by     machine.By
+		by     machine.Requester
 		want   []string
 	}{
 		{store.OrderFilter{}, Owner, all},

@@ -29,7 +29,7 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 	}
 
 	apply(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:between", Key: "ssh-ed25519 AAAA"}})
-	at = at.Add(rightschange.Youth)
+	at = at.Add(rightschange.NewKeyWaitPeriod)
 	l, session := login("SHA256:between", secret.Text{}, at)
 	if _, err := s.Login(t.Context(), l); err != nil {
 		t.Fatal(err)

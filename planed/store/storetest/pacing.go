@@ -97,7 +97,7 @@ func (m *pacingModel) submit(t *rapid.T, boxes []*pacedBox) {
 func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 	c := order.Claim{Idle: !b.has}
 	if b.has {
-		c.Have = []string{b.order}
+		c.OrderIDs = []string{b.order}
 	}
 
 	if b.state == wire.OrderClaimed && !b.has {
@@ -122,7 +122,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 
 	for _, stop := range offer.Stops {
 		digest := sha256.Sum256(stop.Sealed)
-		c.Stopped = append(c.Stopped, wire.StopReceipt{Order: stop.Order, Digest: hex.EncodeToString(digest[:])})
+		c.StopReceipts = append(c.StopReceipts, wire.StopReceipt{Order: stop.Order, Digest: hex.EncodeToString(digest[:])})
 		if again, err := m.s.ClaimOrder(m.ctx, b.request(m.now), c); err != nil || len(again.Stops) > 0 || !b.stop {
 			t.Fatal("a stop that was acknowledged or never sent is offered:", again.Stops, err)
 		}

@@ -130,12 +130,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Fatal("login of a locked person, want ErrRefused:", err)
 	}
 
 	l, _ = login("SHA256:e", made, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Fatal("login with an invitation from a locked person, want ErrRefused:", err)
 	}
 
@@ -188,7 +188,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	defer func() { s.Close() }()
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Fatal("login of a locked person after a crash, want ErrRefused:", err)
 	}
 
@@ -237,7 +237,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 
 	l, _ = login("SHA256:m", secret.Text{}, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Fatal("login of a removed person, want ErrRefused:", err)
 	}
 
@@ -266,7 +266,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		t.Fatal(err)
 	}
 	l, _ = login("SHA256:z", inv, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Fatal(err)
 	}
 

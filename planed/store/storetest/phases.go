@@ -66,7 +66,7 @@ func soakIsRenewedAtMachinesOwnPace(t *testing.T, f Fixture) { // R45, R47
 	from.Interval = 10 * time.Minute
 
 	did, err := r.s.ReportOrder(t.Context(), from, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseSoak})
-	if err != nil || did.Order.Renewal(did.Interval) != time.Hour {
+	if err != nil || did.Order.RenewalInterval(did.Interval) != time.Hour {
 		t.Fatalf("got %+v, %v, want a renewal after an hour", did, err)
 	}
 

@@ -52,21 +52,21 @@ func repairPassesHeldOrders(t *testing.T, f Fixture) {
 	r.single(b, "alone", Owner, func(o *wire.OrderSubmission) { o.Alone = true })
 	r.gets(b, "alone")
 	r.single(b, "plain", Owner, nil)
-	if r.tell(b).Orders {
+	if r.tell(b).HasOrders {
 		t.Error("a check announces an order that cannot start")
 	}
 
 	r.single(b, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
-	if !r.tell(b).Orders {
+	if !r.tell(b).HasOrders {
 		t.Error("a check does not announce the repair")
 	}
 
-	if o := r.offer(b, order.Claim{Have: []string{"alone"}, Holds: "clock_skew"}).Order; o != nil {
+	if o := r.offer(b, order.Claim{OrderIDs: []string{"alone"}, HoldReason: "clock_skew"}).Order; o != nil {
 		t.Errorf("a machine with a wrong clock gets %s", o.ID)
 	}
 
 	r.waits(b, "repair", "clock_skew")
-	if o := r.offer(b, order.Claim{Have: []string{"alone"}, Holds: "disk_floor"}).Order; o == nil || o.ID != "repair" {
+	if o := r.offer(b, order.Claim{OrderIDs: []string{"alone"}, HoldReason: "disk_floor"}).Order; o == nil || o.ID != "repair" {
 		t.Fatalf("a machine with a full disk gets %+v", o)
 	}
 
@@ -83,7 +83,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	r.gets(b, "hangs")
 	r.single(b, "waits", Owner, nil)
 
-	stop := func(by machine.By, id, text string) store.OrderResult {
+	stop := func(by machine.Requester, id, text string) store.OrderResult {
 		t.Helper()
 		results, err := r.s.StopOrders(t.Context(), []wire.SealedStop{{Machine: b.ID, Order: id, Sealed: []byte(text)}}, by, Base)
 		if err != nil {
@@ -95,8 +95,8 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	acknowledge := func(text, refused string) store.OrderOffer {
 		digest := sha256.Sum256([]byte(text))
 		return r.offer(b, order.Claim{
-			Have:    []string{"hangs"},
-			Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
+			OrderIDs:     []string{"hangs"},
+			StopReceipts: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), RefusedReason: refused}},
 		})
 	}
 
@@ -111,14 +111,14 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	stop(Owner, "hangs", "second")
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
-	if !r.tell(b).Orders {
+	if !r.tell(b).HasOrders {
 		t.Error("a check does not announce the stop")
 	}
 
 	if stops := acknowledge("first", "").Stops; len(stops) != 1 || string(stops[0].Sealed) != "second" {
 		t.Fatalf("after the receipt for a replaced stop, the machine gets %q", stops)
 	}
-	if stops := acknowledge("second", wire.OrderSignerUnknown).Stops; len(stops) != 0 || r.tell(b).Orders {
+	if stops := acknowledge("second", wire.OrderSignerUnknown).Stops; len(stops) != 0 || r.tell(b).HasOrders {
 		t.Errorf("the stop is still offered or announced: %q", stops)
 	}
 	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Extra.Stop; got != wire.OrderSignerUnknown {
@@ -151,13 +151,13 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	r.exits(b, "cron", 0)
 
 	req := b.request(r.now)
-	req.MinInterval = machine.Floor
+	req.MinInterval = machine.IntervalFloor
 	for req.At.Before(until) {
 		offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true})
-		if err != nil || offer.Next > order.InteractivePollInterval {
+		if err != nil || offer.NextPollIn > order.InteractivePollInterval {
 			t.Fatalf("%s before the end: %+v, %v", until.Sub(req.At), offer, err)
 		}
-		req.At = req.At.Add(offer.Next)
+		req.At = req.At.Add(offer.NextPollIn)
 	}
 
 	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractivePollInterval, until: order.IdlePollInterval} {
@@ -168,16 +168,16 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 }
 
 func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
-	r := newRollout(t, f, order.SmallBatch+1, wire.Pacing{Canary: 1})
+	r := newRollout(t, f, order.MaxSmallBatchSize+1, wire.Pacing{Canary: 1})
 	b := r.boxes[0]
 	r.submit(0, r.boxes...)
 	r.gets(b, "up")
-	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.FastPollInterval {
+	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).NextPollIn; next != order.FastPollInterval {
 		t.Errorf("the first machine that a large batch holds asks again after %s", next)
 	}
 
 	r.exits(b, "up", 0)
-	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.IdlePollInterval {
+	if next := r.offer(b, order.Claim{Idle: true}).NextPollIn; next != order.IdlePollInterval {
 		t.Errorf("after a large batch, the machine asks again after %s", next)
 	}
 
@@ -187,13 +187,13 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	r.exits(b, "small", 0)
 	until := r.now.Add(order.FastPollWindow)
 	req := b.request(r.now)
-	req.MinInterval = machine.Floor
+	req.MinInterval = machine.IntervalFloor
 
 	claims := 0
 	for req.At.Before(until) {
 		wait := order.FastPollDelay(req.At.Sub(r.now)).Truncate(time.Millisecond)
 		for range 2 { // twice as often as the plane allows, which would use up the credit without a refund
-			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.Next.Truncate(time.Millisecond) != wait {
+			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.NextPollIn.Truncate(time.Millisecond) != wait {
 				t.Fatalf("after %s: %+v, %v", req.At.Sub(r.now), offer, err)
 			}
 		}
@@ -206,7 +206,7 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	}
 
 	r.now = until
-	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.IdlePollInterval {
+	if next := r.offer(b, order.Claim{Idle: true}).NextPollIn; next != order.IdlePollInterval {
 		t.Errorf("after two minutes, the machine asks again after %s", next)
 	}
 }
@@ -216,7 +216,7 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 	ctx, b := t.Context(), r.boxes[0]
 	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
 
-	login := func(key string) machine.By {
+	login := func(key string) machine.Requester {
 		t.Helper()
 		by := Member
 		by.Session = secret.New("fs_").Digest()
@@ -228,9 +228,9 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 		return by
 	}
 
-	token := func(name string, at time.Time) machine.By {
+	token := func(name string, at time.Time) machine.Requester {
 		t.Helper()
-		by := machine.By{Actor: "token:" + name, Person: "mo", Session: secret.New("ft_").Digest()}
+		by := machine.Requester{Actor: "token:" + name, Person: "mo", Session: secret.New("ft_").Digest()}
 		if err := r.s.CreateToken(ctx, store.Token{Name: name, Owner: "mo", CreatedAt: at, ExpiresAt: at.Add(time.Hour)}, by.Session, Member); err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +248,7 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 		t.Errorf("removing the token cancels %d orders: %v", n, err)
 	}
 
-	for _, c := range []store.PersonChange{{RemoveKey: "SHA256:second"}, {Unlock: true, Since: Base.Add(time.Second), Keep: []string{"SHA256:third"}}} {
+	for _, c := range []store.PersonChange{{RemoveKey: "SHA256:second"}, {Unlock: true, RevokeSince: Base.Add(time.Second), KeepKeys: []string{"SHA256:third"}}} {
 		if did, err := r.s.ChangePerson(ctx, change(c, "mo")); err != nil || did.Orders != 1 {
 			t.Errorf("%+v cancels %d orders: %v", c, did.Orders, err)
 		}
@@ -272,17 +272,17 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 	r.single(b, "refused", Other, other)
 	r.gets(b, "refused")
 	r.report(b, "refused", &wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderSignerUnknown})
-	if again := r.single(b, "refused", Other, other); !again.Known || again.Order.State != wire.OrderRefused {
+	if again := r.single(b, "refused", Other, other); !again.AlreadyStored || again.Order.State != wire.OrderRefused {
 		t.Errorf("the submitter's own repeat: %+v", again)
 	}
 
 	r.single(b, "waits", Other, other)
 	for _, id := range []string{"refused", "waits"} {
-		if did := r.single(b, id, Member, nil); did.Err != nil || did.Known {
+		if did := r.single(b, id, Member, nil); did.Err != nil || did.AlreadyStored {
 			t.Errorf("the signer submits %s: %+v", id, did)
 		}
-		for _, by := range []machine.By{Other, Owner} {
-			if did := r.single(b, id, by, func(o *wire.OrderSubmission) { o.ContentDigest = "" }); !errors.Is(did.Err, order.ErrTaken) {
+		for _, by := range []machine.Requester{Other, Owner} {
+			if did := r.single(b, id, by, func(o *wire.OrderSubmission) { o.ContentDigest = "" }); !errors.Is(did.Err, order.ErrIDTaken) {
 				t.Errorf("%s takes the ID %s from a signer: %+v", by.Person, id, did)
 			}
 		}
@@ -350,7 +350,7 @@ func newPersonSeesNothingOfFormerOne(t *testing.T, f Fixture) { // R8
 
 	r.now = Base.Add(time.Minute)
 	r.joinAt("ola", "SHA256:new")
-	batches := func(by machine.By) (states []string) {
+	batches := func(by machine.Requester) (states []string) {
 		t.Helper()
 		all, err := r.s.Batches(t.Context(), store.BatchFilter{Limit: 9, Now: r.now}, by)
 		if err != nil {
@@ -367,7 +367,7 @@ func newPersonSeesNothingOfFormerOne(t *testing.T, f Fixture) { // R8
 		t.Errorf("the new person sees %d orders and the batches %q: %v", len(orders), batches(Other), err)
 	}
 
-	if did := r.single(b, "nightly", Other, nil); did.Err != nil || did.Known {
+	if did := r.single(b, "nightly", Other, nil); did.Err != nil || did.AlreadyStored {
 		t.Errorf("the new person uses the same ID: %+v", did)
 	}
 	if own, all := batches(Other), batches(Owner); !slices.Equal(own, []string{wire.BatchActive}) || len(all) != 2 {

@@ -57,7 +57,7 @@ func readmissionQueue(t *testing.T, f Fixture) { // R57
 func recreation(t *testing.T, f Fixture) { // R57
 	s := f.Open(t)
 	ctx := t.Context()
-	operator := machine.By{Actor: "person:ops", Person: "ops", Operator: true}
+	operator := machine.Requester{Actor: "person:ops", Person: "ops", IsOperator: true}
 	fresh := func() secret.Digest { return secret.New("").Digest() }
 	admit := func(expires time.Time) *machine.Row {
 		did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: fresh(), Credential: fresh(), ExpiresAt: expires}, Base)
@@ -78,7 +78,7 @@ func recreation(t *testing.T, f Fixture) { // R57
 	isGone := func(err error) bool { return errors.As(err, new(*store.GoneError)) }
 	for _, c := range []struct {
 		name         string
-		by           machine.By
+		by           machine.Requester
 		id           string
 		installation secret.Digest
 		want         func(error) bool
@@ -86,16 +86,16 @@ func recreation(t *testing.T, f Fixture) { // R57
 		{"member", Member, wire.NewMachineID(), fresh(), is(machine.ErrNotYours)},
 		{"member who owns the admission", Member, unused.ID, fresh(), is(machine.ErrNotYours)},
 		{"tombstone", operator, deleted.ID, fresh(), isGone},
-		{"joined ID", operator, joined.ID, fresh(), is(machine.ErrJoined)},
-		{"joined ID with its installation", operator, joined.ID, joined.Installation, is(machine.ErrJoined)},
+		{"joined ID", operator, joined.ID, fresh(), is(machine.ErrAlreadyJoined)},
+		{"joined ID with its installation", operator, joined.ID, joined.Installation, is(machine.ErrAlreadyJoined)},
 		{"another machine's installation", operator, wire.NewMachineID(), joined.Installation, is(machine.ErrOtherRecord)},
 		{"forgotten", operator, wire.NewMachineID(), fresh(), is(nil)},
 		{"unused admission", operator, unused.ID, fresh(), is(nil)},
-		{"spent admission", operator, unused.ID, fresh(), is(machine.ErrJoined)},
+		{"spent admission", operator, unused.ID, fresh(), is(machine.ErrAlreadyJoined)},
 	} {
 		credential := fresh()
 		_, err := s.Admit(ctx, machine.Admission{By: c.by, Installation: c.installation, Credential: credential, Name: "kiosk",
-			Labels: map[string]string{"site": "north"}, Again: &machine.FormerIdentity{ID: c.id, Generation: 5}}, Base)
+			Labels: map[string]string{"site": "north"}, FormerIdentity: &machine.FormerIdentity{ID: c.id, Generation: 5}}, Base)
 		if !c.want(err) {
 			t.Errorf("%s: got %v", c.name, err)
 		}
@@ -107,7 +107,7 @@ func recreation(t *testing.T, f Fixture) { // R57
 	}
 
 	r, err := s.Machine(ctx, unused.ID)
-	if err != nil || r.Advance.Unused() || r.Credential.Judge(unused.Credential.Current) != machinecred.Unknown || r.Labels["site"] != "north" {
+	if err != nil || r.Advance.IsUnused() || r.Credential.Classify(unused.Credential.Current) != machinecred.Unknown || r.Labels["site"] != "north" {
 		t.Errorf("want the admission spent, got %+v, %v", r, err)
 	}
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {

@@ -34,11 +34,11 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 		{refusal(wire.OrderJournalLost), "cancelled plane_restored"},
 		{nil, "cancelled plane_restored"},
 	} {
-		if !r.tell(b[i]).Orders {
+		if !r.tell(b[i]).HasOrders {
 			t.Errorf("machine %d is not told to ask", i)
 		}
 
-		offer := r.offer(b[i], order.Claim{Idle: true, Recalls: c.answer != nil})
+		offer := r.offer(b[i], order.Claim{Idle: true, SupportsRecall: c.answer != nil})
 		if offer.Order != nil || (len(offer.Recalls) == 1) != (c.answer != nil) {
 			t.Fatalf("machine %d gets %+v", i, offer)
 		}
@@ -51,7 +51,7 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 		if got := o.State + " " + o.Code; got != c.want || o.Succeeded() == o.StartedAt.IsZero() {
 			t.Errorf("machine %d: the order is %q and began at %s, want %q", i, got, o.StartedAt, c.want)
 		}
-		if r.tell(b[i]).Orders {
+		if r.tell(b[i]).HasOrders {
 			t.Errorf("machine %d is still told to ask", i)
 		}
 	}
@@ -71,10 +71,10 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 
 	for _, want := range []bool{true, false} {
 		r.wantAnnounced(b, want)
-		if got := r.tell(b).Orders; got != want {
+		if got := r.tell(b).HasOrders; got != want {
 			t.Errorf("a check-in announces a claim: %t, want %t", got, want)
 		}
-		if offer := r.offer(b, order.Claim{Idle: true, Recalls: true}); offer.NeedsReceipt != want || len(offer.Recalls) > 0 {
+		if offer := r.offer(b, order.Claim{Idle: true, SupportsRecall: true}); offer.NeedsReceipt != want || len(offer.Recalls) > 0 {
 			t.Errorf("a claim gets %+v, want NeedsReceipt %t and no question", offer, want)
 		}
 	}
@@ -105,7 +105,7 @@ func machineIsAskedBeforeRunningOrderIsForgotten(t *testing.T, f Fixture) { // R
 		r.report(b, "job", &wire.OrderReport{State: wire.OrderRunning})
 
 		for range 2 { // the plane's first response is lost
-			if offer := r.offer(b, order.Claim{Idle: true, Recalls: true}); offer.Order != nil || len(offer.Recalls) != 1 {
+			if offer := r.offer(b, order.Claim{Idle: true, SupportsRecall: true}); offer.Order != nil || len(offer.Recalls) != 1 {
 				t.Fatalf("machine %d gets %+v, want only a question", i, offer)
 			}
 			is("running ")

@@ -18,12 +18,12 @@ func version(name string, number int64) wire.ReleaseMark {
 }
 
 // publish submits a version for all machines, as a batch with an ID such as till2.
-func (r *rollout) publish(mark wire.ReleaseMark, by machine.By) {
+func (r *rollout) publish(mark wire.ReleaseMark, by machine.Requester) {
 	r.Helper()
 	r.handOut(fmt.Sprint(mark.Name, mark.Number), wire.BatchAbout{Release: &mark}, by, r.boxes...)
 }
 
-func (r *rollout) handOut(id string, about wire.BatchAbout, by machine.By, boxes ...*Box) {
+func (r *rollout) handOut(id string, about wire.BatchAbout, by machine.Requester, boxes ...*Box) {
 	r.Helper()
 	about.Kind, about.All = wire.KindRelease, true
 	sub := &wire.BatchSubmission{ID: id, Pacing: r.pacing, Size: len(boxes), About: &about}
@@ -99,7 +99,7 @@ func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 	ola := authorOf(t, r.s, join(t, r.s, "ola", wire.RoleOperator, "SHA256:o"))
 	awake, asleep := r.boxes[0], r.boxes[1]
 	for i, exit := range []int{0, 0, 1, 0} {
-		r.publish(version("till", int64(i+1)), []machine.By{Owner, ola}[i%2])
+		r.publish(version("till", int64(i+1)), []machine.Requester{Owner, ola}[i%2])
 		if id := fmt.Sprint("till", i+1); exit == 0 {
 			r.installs(awake, id, version("till", int64(i+1)))
 		} else {
@@ -227,7 +227,7 @@ func falseMarkEndsWithItsOrders(t *testing.T, f Fixture) { // R51
 	r.knows(removal)
 }
 
-// expirer is the hourly cleanup, which every store has from package ledger.
+// expirer is the hourly cleanup, which every store has from package kvstore.
 type expirer interface {
 	Expire(ctx context.Context, now time.Time)
 }
@@ -244,7 +244,7 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 	leaves := func(want int) {
 		t.Helper()
 		for range 2 { // first the waiting order expires, then its record goes
-			r.now = r.now.Add(order.KeptFor + time.Hour)
+			r.now = r.now.Add(order.Retention + time.Hour)
 			r.s.(expirer).Expire(t.Context(), r.now)
 		}
 		if left := r.orders(store.OrderFilter{}, Owner); len(left) != want {
@@ -271,7 +271,7 @@ func catchingUpEndsWithItsVersion(t *testing.T, f Fixture) { // R53
 		r.runs(first, mark.Name, 0)
 		r.handOut(mark.Name+"-late", wire.BatchAbout{Release: &mark, CatchesUp: true}, Owner, late)
 	}
-	cancel := func(submitter, id string, by machine.By) {
+	cancel := func(submitter, id string, by machine.Requester) {
 		t.Helper()
 		if _, err := r.s.CancelBatch(t.Context(), submitter, id, by, r.now); err != nil {
 			t.Fatal(err)

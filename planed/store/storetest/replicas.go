@@ -23,7 +23,7 @@ func sharedRecords(t *testing.T, f Fixture) {
 		var wins, winner atomic.Int64
 		for i := range int64(8) {
 			wg.Go(func() {
-				err := s.Share(ctx, store.Record{Name: "a_/1", Revision: revision, Value: []byte{byte(i), 0, 255, byte(revision)}})
+				err := s.PutShared(ctx, store.Record{Name: "a_/1", Revision: revision, Value: []byte{byte(i), 0, 255, byte(revision)}})
 				if err == nil {
 					wins.Add(1)
 					winner.Store(i)
@@ -34,16 +34,16 @@ func sharedRecords(t *testing.T, f Fixture) {
 		}
 
 		wg.Wait()
-		got, err := s.Shared(ctx, "a_/")
+		got, err := s.ListShared(ctx, "a_/")
 		if err != nil || wins.Load() != 1 || len(got) != 1 || got[0].Revision != revision+1 || int64(got[0].Value[0]) != winner.Load() {
 			t.Fatalf("%d writers of revision %d succeeded; the store has %v, %v", wins.Load(), revision, got, err)
 		}
 	}
 
-	if err := s.Share(ctx, store.Record{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
+	if err := s.PutShared(ctx, store.Record{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
 		t.Errorf("unexpected result when updating a missing record: %v", err)
 	}
-	if err := s.Share(ctx, store.Record{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
+	if err := s.PutShared(ctx, store.Record{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -53,7 +53,7 @@ func sharedRecords(t *testing.T, f Fixture) {
 		want   int
 	}{{-time.Second, "a", 2}, {-time.Second, "a_", 1}, {time.Second, "ab", 0}, {time.Hour, "a", 1}} {
 		swept := s.SweepShared(ctx, Base.Add(c.swept))
-		if got, err := s.Shared(ctx, c.prefix); len(got) != c.want || err != nil || swept != nil {
+		if got, err := s.ListShared(ctx, c.prefix); len(got) != c.want || err != nil || swept != nil {
 			t.Errorf("%+v: got %v, %v, %v", c, got, err, swept)
 		}
 	}

@@ -78,23 +78,23 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 
-	want := func(when string, n store.Rotations) {
+	want := func(when string, n store.RotationCounts) {
 		t.Helper()
-		if got := s.Rotations(p); got != n {
+		if got := s.PendingRotations(p); got != n {
 			t.Fatalf("%s: %+v, want %+v", when, got, n)
 		}
 	}
 
 	ask := func(at time.Time, older time.Duration) time.Time {
 		t.Helper()
-		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Request{Kind: "rotate", OlderThan: older}})
+		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Request: &machine.Request{Kind: "rotate", OlderThan: older}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.Asked.Rotate
+		return r.Pending.Rotate
 	}
 
-	want("before", store.Rotations{})
+	want("before", store.RotationCounts{})
 	if at := ask(Base.Add(time.Hour), 2*time.Hour); !at.IsZero() {
 		t.Fatal("a machine with a recent credential was asked to rotate")
 	}
@@ -104,11 +104,11 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal("the second request was not merged into the first:", asked, again)
 	}
 
-	want("asked, then silent", store.Rotations{Requested: 1})
+	want("asked, then silent", store.RotationCounts{Requested: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+time.Minute))
-	want("asked a minute ago", store.Rotations{Requested: 1})
+	want("asked a minute ago", store.RotationCounts{Requested: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+3*time.Minute))
-	want("keeps checking, but does not rotate", store.Rotations{Requested: 1, Stuck: 1})
+	want("keeps checking, but does not rotate", store.RotationCounts{Requested: 1, Stuck: 1})
 	two := secret.New("fm_")
 
 	did, err := s.Rotate(t.Context(), store.Rotation{
@@ -122,12 +122,12 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal(did, err)
 	}
 
-	want("staged", store.Rotations{Requested: 1, Staged: 1})
+	want("staged", store.RotationCounts{Requested: 1, Staged: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+6*time.Minute))
-	want("keeps checking with the current generation", store.Rotations{Requested: 1, Staged: 1, Stuck: 1})
+	want("keeps checking with the current generation", store.RotationCounts{Requested: 1, Staged: 1, Stuck: 1})
 	b.Body.EchoedRequests.Rotate = &asked
 	b.send(t, s, two, Base.Add(time.Hour+7*time.Minute))
-	want("used", store.Rotations{})
+	want("used", store.RotationCounts{})
 
 	// Even if the clock is set back, a new request must get a later timestamp than all answered requests.
 	if at := ask(Base.Add(-time.Hour), 0); !at.After(Base.Add(time.Hour + 7*time.Minute)) {
@@ -139,14 +139,14 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal(err)
 	}
 
-	want("deleted", store.Rotations{})
+	want("deleted", store.RotationCounts{})
 	// If the clock was set back, a credential's issue time can be in the future. Such a credential counts as old
 	// enough for OlderThan, so its machine is asked to rotate.
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 
-	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Request{Kind: "rotate", OlderThan: time.Hour}})
-	if err != nil || r.Asked.Rotate.IsZero() {
+	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Request: &machine.Request{Kind: "rotate", OlderThan: time.Hour}})
+	if err != nil || r.Pending.Rotate.IsZero() {
 		t.Fatal("after the clock was set back, the machine was not asked to rotate:", r, err)
 	}
 }
@@ -165,12 +165,12 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Ask: &machine.Request{Kind: "rotate"}})
+			r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Request: &machine.Request{Kind: "rotate"}})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			got[i] = r.Asked.Rotate
+			got[i] = r.Pending.Rotate
 		})
 	}
 
@@ -195,7 +195,7 @@ func requests(t *testing.T, f Fixture) { // R16
 	b.send(t, s, b.Secret, Base)
 	ask := func(kind string, at time.Time) {
 		t.Helper()
-		if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Request{Kind: kind}}); err != nil {
+		if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Request: &machine.Request{Kind: kind}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // runRoles runs each test on a store with the owner dana and the operator ola.
 func runRoles(t *testing.T, fresh func(*testing.T) Fixture) {
-	for name, test := range map[string]func(t *testing.T, s store.Store, dana, ola machine.By){
+	for name, test := range map[string]func(t *testing.T, s store.Store, dana, ola machine.Requester){
 		"OperatorManagesMachinesButNoPersons": operatorManagesMachines,
 		"InvitationOnlyRaisesRole":            invitationOnlyRaisesRole,
 		"LowerRoleAppliesAtOnce":              lowerRoleAppliesAtOnce,
@@ -30,16 +30,16 @@ func runRoles(t *testing.T, fresh func(*testing.T) Fixture) {
 	}
 }
 
-func authorOf(t *testing.T, s store.Store, session secret.Text) machine.By {
+func authorOf(t *testing.T, s store.Store, session secret.Text) machine.Requester {
 	t.Helper()
 	who, err := s.Principal(t.Context(), session.Digest(), Base)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return who.By(session.Digest())
+	return who.AsActor(session.Digest())
 }
 
-func inviteAs(t *testing.T, s store.Store, by machine.By, person, role string) secret.Text {
+func inviteAs(t *testing.T, s store.Store, by machine.Requester, person, role string) secret.Text {
 	t.Helper()
 	invitation := secret.New("fi_")
 	err := s.Invite(t.Context(), store.Invitation{
@@ -57,7 +57,7 @@ func inviteAs(t *testing.T, s store.Store, by machine.By, person, role string) s
 	return invitation
 }
 
-func tokenOf(t *testing.T, s store.Store, by machine.By) secret.Text {
+func tokenOf(t *testing.T, s store.Store, by machine.Requester) secret.Text {
 	t.Helper()
 	token := secret.New("ft_")
 	err := s.CreateToken(t.Context(), store.Token{Name: "ci", Owner: by.Person, CreatedAt: Base, ExpiresAt: Base.Add(time.Hour)}, token.Digest(), by)
@@ -67,7 +67,7 @@ func tokenOf(t *testing.T, s store.Store, by machine.By) secret.Text {
 	return token
 }
 
-func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) {
+func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.Requester) {
 	ctx := t.Context()
 	box := newBox(t, s, dana)
 	submit(t, s, box, "nightly", dana, nil)
@@ -103,7 +103,7 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) 
 	}
 }
 
-func invitationOnlyRaisesRole(t *testing.T, s store.Store, dana, _ machine.By) {
+func invitationOnlyRaisesRole(t *testing.T, s store.Store, dana, _ machine.Requester) {
 	for _, step := range []struct{ invited, want string }{
 		{wire.RoleMember, wire.RoleMember},
 		{wire.RoleOperator, wire.RoleOperator},
@@ -118,7 +118,7 @@ func invitationOnlyRaisesRole(t *testing.T, s store.Store, dana, _ machine.By) {
 	}
 }
 
-func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.By) {
+func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.Requester) {
 	ctx := t.Context()
 	mo := authorOf(t, s, join(t, s, "mo", wire.RoleOwner, "SHA256:m"))
 	token := tokenOf(t, s, mo)
@@ -129,7 +129,7 @@ func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.By) {
 	if err != nil || did.Sessions != 1 || did.Invitations != 2 {
 		t.Fatalf("%+v, %v", did, err)
 	}
-	if by := authorOf(t, s, token); by.Owner || !by.Operator {
+	if by := authorOf(t, s, token); by.IsOwner || !by.IsOperator {
 		t.Errorf("the token acts as %+v", by)
 	}
 	if _, err := s.ChangePerson(ctx, store.PersonChange{By: mo, At: Base, Name: "mo", Role: wire.RoleOwner}); !errors.Is(err, store.ErrSessionEnded) {
@@ -140,20 +140,20 @@ func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.By) {
 		t.Errorf("login with an earlier invitation: role %s, %v", p.Role, err)
 	}
 	l, _ = login("SHA256:e", fromMo, Base)
-	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 		t.Error("an invitation from the former owner:", err)
 	}
 }
 
-func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machine.By) {
+func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machine.Requester) {
 	dana.Proof = rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}
 	for _, step := range []struct {
 		key  store.Key
 		want error
 	}{
-		{store.Key{Fingerprint: "SHA256:ordinary", Key: "ssh-ed25519 AAAA"}, rightschange.ErrUntouched},
+		{store.Key{Fingerprint: "SHA256:ordinary", Key: "ssh-ed25519 AAAA"}, rightschange.ErrTouchRequired},
 		{store.Key{Fingerprint: "SHA256:first", Key: "sk-ssh-ed25519@openssh.com AAAA"}, nil},
-		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, rightschange.ErrUntouched},
+		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, rightschange.ErrTouchRequired},
 	} {
 		_, err := s.ChangePerson(t.Context(), store.PersonChange{By: dana, At: Base, Name: "dana", AddKey: &step.key})
 		if !errors.Is(err, step.want) {
@@ -167,7 +167,7 @@ func expiringKeys(t *testing.T, f Fixture) {
 	defer s.Close()
 
 	until := Base.AddDate(0, 0, 20)
-	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:restore", Owner: true}, At: Base, Name: "ci", Role: wire.RoleLimited,
+	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.Requester{Actor: "local:restore", IsOwner: true}, At: Base, Name: "ci", Role: wire.RoleLimited,
 		Access: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
 	if err != nil {
 		t.Fatal(err)

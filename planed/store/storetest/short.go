@@ -17,8 +17,8 @@ func shortCheckIns(t *testing.T, f Fixture) { // R45
 
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
-		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
-		copy(c.Digest[:], start)
+		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Header: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, IsShort: true}
+		copy(c.BodyDigest[:], start)
 		out, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
 		if err != nil {
 			t.Fatal(err)

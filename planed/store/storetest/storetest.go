@@ -31,9 +31,9 @@ type Fixture interface {
 
 // The people who make changes in the suite.
 var (
-	Owner  = machine.By{Actor: "person:dana", Person: "dana", Owner: true}
-	Member = machine.By{Actor: "person:mo", Person: "mo"}
-	Other  = machine.By{Actor: "person:ola", Person: "ola"}
+	Owner  = machine.Requester{Actor: "person:dana", Person: "dana", IsOwner: true}
+	Member = machine.Requester{Actor: "person:mo", Person: "mo"}
+	Other  = machine.Requester{Actor: "person:ola", Person: "ola"}
 )
 
 // Run runs the suite. fresh() must return a new, empty store.
@@ -140,16 +140,16 @@ func Stopping(reason string) wire.CheckBody {
 // it.
 var Base = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-func newBox(t *testing.T, s store.Store, by machine.By) *Box {
+func newBox(t *testing.T, s store.Store, by machine.Requester) *Box {
 	t.Helper()
 	return admitBox(t, s, by, Base)
 }
 
-func admitBox(t *testing.T, s store.Store, by machine.By, at time.Time) *Box {
+func admitBox(t *testing.T, s store.Store, by machine.Requester, at time.Time) *Box {
 	t.Helper()
 	b := &Box{Secret: secret.New("fm_"), Instance: "a", Body: Running()}
 	a, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, at)
-	if err != nil || a.Outcome != machinecred.Made {
+	if err != nil || a.Outcome != machinecred.AdmitNew {
 		t.Fatal(a, err)
 	}
 	b.ID = a.Row.ID
@@ -173,10 +173,10 @@ func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at t
 	return s.CheckIn(t.Context(), store.CheckIn{
 		Machine: b.ID,
 		CheckIn: machine.CheckIn{
-			Presented: machine.Bearer(sec.Digest()),
-			Mark:      wire.CheckHeader{Instance: b.Instance, Seq: seq},
-			Digest:    [16]byte(digest[:16]),
-			At:        at,
+			Presented:  machine.Bearer(sec.Digest()),
+			Header:     wire.CheckHeader{Instance: b.Instance, Seq: seq},
+			BodyDigest: [16]byte(digest[:16]),
+			At:         at,
 		},
 		Body: func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
 	})
@@ -259,24 +259,24 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	defer s.Close()
 
 	inst := secret.New("").Digest()
-	admit := func(by machine.By, sec secret.Text) (store.Admitted, error) {
+	admit := func(by machine.Requester, sec secret.Text) (store.AdmitResult, error) {
 		return s.Admit(t.Context(), machine.Admission{By: by, Installation: inst, Credential: sec.Digest(), Name: "web"}, Base)
 	}
 	first, second, third := secret.New("fm_"), secret.New("fm_"), secret.New("fm_")
 	a, err := admit(Member, first)
-	if err != nil || a.Outcome != machinecred.Made {
+	if err != nil || a.Outcome != machinecred.AdmitNew {
 		t.Fatal(a, err)
 	}
 
 	id := a.Row.ID
-	if a, err = admit(Member, first); err != nil || a.Outcome != machinecred.Same || a.Row.ID != id {
+	if a, err = admit(Member, first); err != nil || a.Outcome != machinecred.AdmitUnchanged || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
 
 	if _, err = admit(Other, second); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal(err)
 	}
-	if a, err = admit(Member, second); err != nil || a.Outcome != machinecred.Replaced || a.Row.ID != id {
+	if a, err = admit(Member, second); err != nil || a.Outcome != machinecred.AdmitReplaced || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
 
@@ -288,7 +288,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	if out := b.send(t, s, second, Base); out.Validity != machinecred.Current {
 		t.Fatal(out)
 	}
-	if a, err = admit(Owner, third); err != nil || a.Outcome != machinecred.Living || a.Row.ID != id {
+	if a, err = admit(Owner, third); err != nil || a.Outcome != machinecred.AdmitInUse || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
 	if out := b.send(t, s, third, Base); out.Validity != machinecred.Unknown {
@@ -298,7 +298,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	if _, err := s.Edit(t.Context(), id, store.Change{By: Member, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	if a, err = admit(Other, third); err != nil || a.Outcome != machinecred.Made || a.Row.ID == id || a.Row.Owner != "ola" {
+	if a, err = admit(Other, third); err != nil || a.Outcome != machinecred.AdmitNew || a.Row.ID == id || a.Row.Owner != "ola" {
 		t.Fatal(a, err)
 	}
 	clean(t, s)
@@ -372,11 +372,11 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 	for _, ch := range []store.Change{
 		{Rename: &name},
 		{Label: &store.LabelChange{Set: map[string]string{"a": "b"}}},
-		{Ask: &machine.Request{Kind: kind}},
+		{Request: &machine.Request{Kind: kind}},
 		{Delete: true},
 	} {
 		ch.At = Base
-		for _, by := range []machine.By{Other, {Actor: "person:"}} {
+		for _, by := range []machine.Requester{Other, {Actor: "person:"}} {
 			ch.By = by
 			if _, err := s.Edit(t.Context(), b.ID, ch); !errors.Is(err, machine.ErrNotYours) {
 				t.Errorf("change by %s: %v, want ErrNotYours (%+v)", by.Actor, err, ch)
@@ -384,7 +384,7 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 		}
 	}
 
-	for _, by := range []machine.By{Member, Owner} {
+	for _, by := range []machine.Requester{Member, Owner} {
 		n := "of-" + by.Person
 		if r, err := s.Edit(t.Context(), b.ID, store.Change{By: by, At: Base, Rename: &n}); err != nil || r.Name != n {
 			t.Error(err)
@@ -469,7 +469,7 @@ func reopen(t *testing.T, f Fixture) {
 	}
 
 	s = f.Open(t)
-	if s.Epoch().Alive.IsZero() || s.Epoch().Opened.Before(s.Epoch().Alive) {
+	if s.Epoch().LastAliveAt.IsZero() || s.Epoch().OpenedAt.Before(s.Epoch().LastAliveAt) {
 		t.Errorf("%+v", s.Epoch())
 	}
 
@@ -523,7 +523,7 @@ func auditChain(t *testing.T, f Fixture) {
 	head := audit.Genesis
 	var actions []string
 	for _, e := range all.Entries {
-		if head, err = audit.Next(head, e); err != nil {
+		if head, err = audit.VerifyNext(head, e); err != nil {
 			t.Fatal(err)
 		}
 		actions = append(actions, e.Action)

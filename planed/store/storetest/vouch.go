@@ -14,7 +14,7 @@ import (
 )
 
 // rights attempts every kind of change that a key must vouch for, and returns each attempt's error.
-func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string]error {
+func rights(t testing.TB, s store.Store, by machine.Requester, at time.Time) map[string]error {
 	t.Helper()
 	ctx := t.Context()
 	person := func(name string, c store.PersonChange) error {
@@ -63,12 +63,12 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 		want  error         // nil if the change must succeed
 	}{
 		"a recent login":                {rightschange.Proof{}, time.Minute, nil},
-		"an older login":                {rightschange.Proof{}, rightschange.Recent, rightschange.ErrUnsigned},
-		"a signature":                   {rightschange.Proof{Key: "SHA256:d"}, rightschange.Recent, nil},
+		"an older login":                {rightschange.Proof{}, rightschange.RecentLoginWindow, rightschange.ErrUnsigned},
+		"a signature":                   {rightschange.Proof{Key: "SHA256:d"}, rightschange.RecentLoginWindow, nil},
 		"another person's signature":    {rightschange.Proof{Key: "SHA256:m"}, time.Minute, rightschange.ErrUnsigned},
 		"an unknown key's signature":    {rightschange.Proof{Key: "SHA256:x"}, time.Minute, rightschange.ErrUnsigned},
-		"no touch, but one is required": {rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}, rightschange.Recent, rightschange.ErrUntouched},
-		"a touch, and one is required":  {rightschange.Proof{Key: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.Recent, nil},
+		"no touch, but one is required": {rightschange.Proof{Key: "SHA256:d", NeedsTouch: true}, rightschange.RecentLoginWindow, rightschange.ErrTouchRequired},
+		"a touch, and one is required":  {rightschange.Proof{Key: "SHA256:d", Touched: true, NeedsTouch: true}, rightschange.RecentLoginWindow, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fresh(t).Open(t)
@@ -115,7 +115,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 
 	ctx := t.Context()
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
-	add := func(by machine.By, fp string, at time.Time) error {
+	add := func(by machine.Requester, fp string, at time.Time) error {
 		_, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: at, Name: "dana", AddKey: &store.Key{Fingerprint: fp, Key: "ssh-ed25519 AAAA"}})
 		return err
 	}
@@ -126,8 +126,8 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 
 	s.Close()
 	s = f.Open(t) // the key's waiting period must survive a restart
-	var young *rightschange.YoungError
-	for _, after := range []time.Duration{time.Minute, rightschange.Youth - 1, rightschange.Youth} {
+	var young *rightschange.KeyTooNewError
+	for _, after := range []time.Duration{time.Minute, rightschange.NewKeyWaitPeriod - 1, rightschange.NewKeyWaitPeriod} {
 		l, session := login("SHA256:new", secret.Text{}, Base.Add(after))
 		if _, err := s.Login(ctx, l); err != nil {
 			t.Fatal("a new key cannot log in:", err)
@@ -138,7 +138,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		for _, key := range []string{"", "SHA256:new"} {
 			by.Proof.Key = key
 			err := add(by, "SHA256:third", Base.Add(after))
-			if (after < rightschange.Youth && !errors.As(err, &young)) || (after >= rightschange.Youth && err != nil) {
+			if (after < rightschange.NewKeyWaitPeriod && !errors.As(err, &young)) || (after >= rightschange.NewKeyWaitPeriod && err != nil) {
 				t.Errorf("key added %s ago, request signed by %q: %v", after, key, err)
 			}
 		}
@@ -183,7 +183,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, "mo", wire.RoleMember, "SHA256:old")
 	at := func(n time.Duration) time.Time { return Base.Add(n * time.Hour) }
-	do := func(n time.Duration, c store.PersonChange) (store.PersonChanged, error) {
+	do := func(n time.Duration, c store.PersonChange) (store.PersonChangeResult, error) {
 		c.By, c.At, c.Name = Owner, at(n), "mo"
 		return s.ChangePerson(ctx, c)
 	}
@@ -202,11 +202,11 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	if _, err := do(4, store.PersonChange{Lock: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := do(5, store.PersonChange{Unlock: true, Since: at(2), Keep: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
+	if _, err := do(5, store.PersonChange{Unlock: true, RevokeSince: at(2), KeepKeys: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
 		t.Fatal("unlock with an unknown fingerprint in Keep: want NoKeyError, got", err)
 	}
 
-	did, err := do(5, store.PersonChange{Unlock: true, Since: at(2), Keep: []string{"SHA256:mine"}})
+	did, err := do(5, store.PersonChange{Unlock: true, RevokeSince: at(2), KeepKeys: []string{"SHA256:mine"}})
 	if err != nil || !slices.Equal(did.Keys, []string{"SHA256:thief"}) {
 		t.Fatalf("%+v %v", did, err)
 	}
@@ -215,7 +215,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		t.Error("session of a removed key, want ErrNotFound:", err)
 	}
 
-	for fp, want := range map[string]error{"SHA256:old": nil, "SHA256:before": nil, "SHA256:mine": nil, "SHA256:thief": store.ErrRefused} {
+	for fp, want := range map[string]error{"SHA256:old": nil, "SHA256:before": nil, "SHA256:mine": nil, "SHA256:thief": store.ErrLoginRefused} {
 		l, _ := login(fp, secret.Text{}, at(5))
 		if _, err := s.Login(ctx, l); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", fp, err, want)
@@ -265,7 +265,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	did, err = do(9, store.PersonChange{Unlock: true, Since: at(8)})
+	did, err = do(9, store.PersonChange{Unlock: true, RevokeSince: at(8)})
 	if err != nil || !slices.Equal(did.Tokens, []string{"new"}) || did.Invitations != 1 || did.Sessions != 0 {
 		t.Errorf("%+v %v", did, err)
 	}
@@ -284,10 +284,10 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 
 	open := func(now time.Time) (secret.Text, error) {
 		link, web := secret.New("fl_"), secret.New("fw_")
-		if err := s.MakeLink(ctx, by, "SHA256:d", link.Digest(), now, now.Add(2*time.Minute)); err != nil {
+		if err := s.CreateLink(ctx, by, "SHA256:d", link.Digest(), now, now.Add(2*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
-		_, err := s.SpendLink(ctx, link.Digest(), web.Digest(), now, now.Add(time.Hour))
+		_, err := s.RedeemLink(ctx, link.Digest(), web.Digest(), now, now.Add(time.Hour))
 		return web, err
 	}
 
@@ -307,23 +307,23 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 
-	if _, err := s.Browser(ctx, web.Digest(), end.Add(-1)); err != nil {
+	if _, err := s.BrowserPrincipal(ctx, web.Digest(), end.Add(-1)); err != nil {
 		t.Error(err)
 	}
-	if _, err := s.Browser(ctx, web.Digest(), end); !errors.Is(err, store.ErrNotFound) {
+	if _, err := s.BrowserPrincipal(ctx, web.Digest(), end); !errors.Is(err, store.ErrNotFound) {
 		t.Error("browser session after the login session expired, want ErrNotFound:", err)
 	}
 	if err := s.Logout(ctx, dana.Digest(), end.Add(-1)); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := s.Browser(ctx, web.Digest(), end.Add(-1)); !errors.Is(err, store.ErrNotFound) {
+	if _, err := s.BrowserPrincipal(ctx, web.Digest(), end.Add(-1)); !errors.Is(err, store.ErrNotFound) {
 		t.Error("browser session after the logout, want ErrNotFound:", err)
 	}
 
 	late := Owner
 	late.Session = web.Digest()
-	if _, err := s.Look(ctx, secret.New("").Digest(), late, end.Add(-1)); !errors.Is(err, store.ErrSessionEnded) {
+	if _, err := s.LookUpCode(ctx, secret.New("").Digest(), late, end.Add(-1)); !errors.Is(err, store.ErrSessionEnded) {
 		t.Error("request after the browser session ended, want ErrSessionEnded:", err)
 	}
 }
@@ -351,7 +351,7 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 		t.Helper()
 		by, link := Owner, secret.New("fl_").Digest()
 		by.Session = session.Digest()
-		if err := s.MakeLink(ctx, by, "SHA256:d", link, Base, Base.Add(2*time.Minute)); err != nil {
+		if err := s.CreateLink(ctx, by, "SHA256:d", link, Base, Base.Add(2*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 		return link
@@ -360,7 +360,7 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	own := open("SHA256:d", Base)
 	ownLink := link(own)
 	link(stolen)
-	if _, err := s.SpendLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
+	if _, err := s.RedeemLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
 		t.Error("a link from another login session was revoked:", err)
 	}
 
@@ -397,13 +397,13 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
-		Actor:     "local:recover-owner",
-		Digest:    inv.Digest(),
-		Person:    "dana",
-		Role:      wire.RoleOwner,
-		At:        Base,
-		ExpiresAt: Base.Add(time.Hour),
-		Alone:     true,
+		Actor:         "local:recover-owner",
+		Digest:        inv.Digest(),
+		Person:        "dana",
+		Role:          wire.RoleOwner,
+		At:            Base,
+		ExpiresAt:     Base.Add(time.Hour),
+		LockOutOthers: true,
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -416,7 +416,7 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 
 	for _, fp := range []string{"SHA256:thief", "SHA256:e"} {
 		l, _ := login(fp, secret.Text{}, Base)
-		if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+		if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrLoginRefused) {
 			t.Errorf("%s can log in: %v", fp, err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 func (r *rollout) wantAnnounced(b *Box, want bool) {
 	r.Helper()
 	should, err := r.s.ShouldClaim(r.Context(), b.ID, r.now)
-	if got := r.tell(b).Orders && should; err != nil || got != want {
+	if got := r.tell(b).HasOrders && should; err != nil || got != want {
 		r.Fatalf("after %s, a check announces an order: %v, %v", r.now.Sub(Base), got, err)
 	}
 }
@@ -23,7 +23,7 @@ func (r *rollout) wantAnnounced(b *Box, want bool) {
 func (r *rollout) wantPolls(b *Box, want bool) {
 	r.Helper()
 	offer := r.offer(b, order.Claim{Idle: true})
-	if offer.Order != nil || (offer.Next < time.Minute) != want {
+	if offer.Order != nil || (offer.NextPollIn < time.Minute) != want {
 		r.Fatalf("after %s, a claim gets %+v", r.now.Sub(Base), offer)
 	}
 }
@@ -36,7 +36,7 @@ func machineThatWaitsLongOnlyChecksIn(t *testing.T, f Fixture) { // R45
 	r.wantAnnounced(b[1], true)
 	r.wantPolls(b[1], true)
 
-	r.now = r.now.Add(order.QuickStep)
+	r.now = r.now.Add(order.SlotPollWindow)
 	r.wantAnnounced(b[1], false)
 	r.wantPolls(b[1], false)
 
@@ -97,7 +97,7 @@ func blockedMachineOnlyChecksIn(t *testing.T, f Fixture) { // R43, R45
 	b := r.boxes[0]
 	r.single(b, "plain", Owner, nil)
 	r.wantAnnounced(b, true)
-	r.offer(b, order.Claim{Idle: true, Holds: "disk_floor"})
+	r.offer(b, order.Claim{Idle: true, HoldReason: "disk_floor"})
 	r.wantAnnounced(b, false)
 	r.single(b, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
 	r.wantAnnounced(b, true)

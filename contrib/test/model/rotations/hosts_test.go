@@ -206,14 +206,14 @@ type backup struct {
 // createPlane returns the file with the owner's invitation.
 func (w *world) createPlane() string {
 	w.plane.dir = w.fresh("plane")
-	made, err := datadir.Init(w.t.Context(), datadir.Options{Dir: w.plane.dir, URL: "https://fleet.invalid", Owner: "dana", Now: time.Now()})
+	made, err := datadir.Init(w.t.Context(), datadir.InitOptions{Dir: w.plane.dir, URL: "https://fleet.invalid", Owner: "dana", Now: time.Now()})
 	w.check(err)
 	w.plane.gateFile = filepath.Join(w.fresh("etc"), "gate")
 	w.check(os.Mkdir(filepath.Dir(w.plane.gateFile), 0o700))
-	w.check(gatetoken.Make(w.plane.gateFile, 1))
+	w.check(gatetoken.CreateFile(w.plane.gateFile, 1))
 	w.chooseStore()
 	w.startPlane()
-	return made.Invitation
+	return made.InvitationPath
 }
 
 // chooseStore moves a store in a file to a new database, if the seed runs on PostgreSQL.

@@ -88,7 +88,7 @@ func (w *world) awaitCheckIns() (stranded []*machine) {
 		if !slices.ContainsFunc(stranded, stillTrying) {
 			return stranded
 		}
-		if time.Since(started) < pacing.Silence() {
+		if time.Since(started) < pacing.AbsenceTimeout() {
 			continue
 		}
 

@@ -123,7 +123,7 @@ func (w *world) replaceGate() {
 	version := max(status.Version, status.To) + 1
 	w.tellf("the gate token is replaced with version %d", version)
 	file := w.fresh("gate")
-	w.check(gatetoken.Make(file, version))
+	w.check(gatetoken.CreateFile(file, version))
 	w.check(os.Rename(file, w.plane.gateFile))
 	w.reloadPlane()
 	if now := w.gateStatus(); now.Version != version && !w.overview().has("gate_reverted") {
@@ -144,7 +144,7 @@ func (w *world) stageGate() {
 	}
 
 	file := w.fresh("gate")
-	w.check(gatetoken.Make(file, version))
+	w.check(gatetoken.CreateFile(file, version))
 	old, next := w.read(w.plane.gateFile), w.read(file)
 
 	deploy := func(stage string, primary, secondary []byte) {
@@ -214,7 +214,7 @@ func (w *world) leaveFlags() (flags string) {
 }
 
 func (w *world) newRoot() (pin string) {
-	root, err := datadir.NewRoot(w.plane.dir, w.fresh("root.key"), time.Now())
+	root, err := datadir.CreateNextRoot(w.plane.dir, w.fresh("root.key"), time.Now())
 	w.check(err)
 	w.reloadPlane()
 	return ca.Pin(root)
@@ -372,8 +372,8 @@ func (w *world) restore() {
 	p := &w.plane
 	var log bytes.Buffer
 	w.check(p.server.ExportAudit(w.t.Context(), &log))
-	options := restore.Options{Backup: p.backup.store, Audit: w.fresh("audit"), Now: time.Now}
-	w.write(options.Audit, log.Bytes())
+	options := restore.Options{BackupFile: p.backup.store, AuditFile: w.fresh("audit"), Now: time.Now}
+	w.write(options.AuditFile, log.Bytes())
 	w.stopPlane()
 	if w.oneIn(2) {
 		w.tellf("the backup is restored on a new host")
@@ -431,7 +431,7 @@ func (w *world) afterReplay(report *restore.Report) {
 	w.updateCrontab()
 	for _, m := range w.machines {
 		m.snapshot = "" // the restored plane may never have seen its credential
-		m.lost = m.lost || slices.ContainsFunc(report.Replayed.Lost, func(l restore.Lost) bool { return l.Machine == m.id })
+		m.lost = m.lost || slices.ContainsFunc(report.Replayed.Lost, func(l restore.LostMachine) bool { return l.Machine == m.id })
 	}
 
 	w.checkSecrets(w.overview()) // before the plane has repeated the rotations
