@@ -79,7 +79,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	err := errors.New("usage: fleet-plugins ls | lock DIR | register … | maintain … | --version")
 	switch {
 	case len(args) == 2 && args[1] == "ls":
-		err = list(stdout, plugins)
+		err = printPlugins(stdout, plugins)
 	case len(args) == 2 && args[1] == "--version":
 		_, err = fmt.Fprintf(stdout, "%s %s\n", firstparty.Program, version)
 	case len(args) == 3 && args[1] == "lock":
@@ -95,8 +95,8 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 
 func agentLog(data string) io.Writer { return logfile.Open(filepath.Join(data, agentpath.LogFile)) }
 
-// list prints one description per line.
-func list(w io.Writer, plugins []sdk.Plugin) error {
+// printPlugins prints one description per line.
+func printPlugins(w io.Writer, plugins []sdk.Plugin) error {
 	e := json.NewEncoder(w)
 	for _, p := range plugins {
 		if err := e.Encode(p.Description); err != nil {

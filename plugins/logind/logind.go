@@ -49,8 +49,8 @@ func Lingers(ctx context.Context, h sdk.Host, account string) (bool, error) {
 // LingerCommand returns the command that enables lingering.
 func LingerCommand(account string) string { return "sudo loginctl enable-linger " + quote(account) }
 
-// SpareCommand returns the command that exempts accounts from KillUserProcesses.
-func SpareCommand(accounts ...string) string {
+// KillExemptionCommand returns the command that exempts accounts from KillUserProcesses.
+func KillExemptionCommand(accounts ...string) string {
 	const dir = "/etc/systemd/logind.conf.d"
 	return "sudo mkdir -p " + dir + ` && printf '[Login]\nKillExcludeUsers=%s\n' ` + quote(strings.Join(accounts, " ")) +
 		" | sudo tee -a " + dir + "/fleet.conf && sudo systemctl restart systemd-logind"

@@ -12,50 +12,50 @@ import (
 	transportv1 "fleet.example/fleet/plugins/proto/fleet/transport/v1"
 )
 
-// table maps the constants of this package to protobuf enums. A constant that is not in the
+// enumTable maps the constants of this package to protobuf enums. A constant that is not in the
 // table is converted to the enum's zero value.
-type table[W comparable, E comparable] []struct {
-	word W
-	enum E
+type enumTable[W comparable, E comparable] []struct {
+	value W
+	enum  E
 }
 
-func (t table[W, E]) toEnum(w W) (e E) {
+func (t enumTable[W, E]) toEnum(w W) (e E) {
 	for _, r := range t {
-		if r.word == w {
+		if r.value == w {
 			return r.enum
 		}
 	}
 	return e
 }
 
-func (t table[W, E]) toWord(e E, otherwise W) W {
+func (t enumTable[W, E]) toValue(e E, otherwise W) W {
 	for _, r := range t {
 		if r.enum == e {
-			return r.word
+			return r.value
 		}
 	}
 	return otherwise
 }
 
-var privileges = table[Privilege, hostv1.Privilege]{
+var privileges = enumTable[Privilege, hostv1.Privilege]{
 	{PrivilegeNone, hostv1.Privilege_PRIVILEGE_NONE},
 	{PrivilegeSudo, hostv1.Privilege_PRIVILEGE_SUDO},
 	{PrivilegeRoot, hostv1.Privilege_PRIVILEGE_ROOT},
 }
 
-var phases = table[Phase, hostv1.Phase]{
+var phases = enumTable[Phase, hostv1.Phase]{
 	{PhaseUnconfirmed, hostv1.Phase_PHASE_UNCONFIRMED},
 	{PhaseExamine, hostv1.Phase_PHASE_EXAMINE},
 	{PhaseChange, hostv1.Phase_PHASE_CHANGE},
 	{PhaseResident, hostv1.Phase_PHASE_RESIDENT},
 }
 
-var scopes = table[Scope, servicev1.Scope]{
+var scopes = enumTable[Scope, servicev1.Scope]{
 	{ScopeUser, servicev1.Scope_SCOPE_USER},
 	{ScopeSystem, servicev1.Scope_SCOPE_SYSTEM},
 }
 
-var states = table[State, servicev1.State]{
+var states = enumTable[State, servicev1.State]{
 	{StateRunning, servicev1.State_STATE_RUNNING},
 	{StateStarting, servicev1.State_STATE_STARTING},
 	{StateStopped, servicev1.State_STATE_STOPPED},
@@ -63,12 +63,12 @@ var states = table[State, servicev1.State]{
 	{StateAbsent, servicev1.State_STATE_ABSENT},
 }
 
-var severities = table[Severity, probev1.Severity]{
+var severities = enumTable[Severity, probev1.Severity]{
 	{SeverityBlock, probev1.Severity_SEVERITY_BLOCK},
 	{SeverityWarn, probev1.Severity_SEVERITY_WARN},
 }
 
-var families = table[string, transportv1.AddressFamily]{
+var families = enumTable[string, transportv1.AddressFamily]{
 	{"inet", transportv1.AddressFamily_ADDRESS_FAMILY_INET},
 	{"inet6", transportv1.AddressFamily_ADDRESS_FAMILY_INET6},
 }
@@ -94,8 +94,8 @@ func factsFromWire(p *hostv1.Facts) Facts {
 	f := Facts{
 		OS: p.GetOs(), Arch: p.GetArch(), OSRelease: p.GetOsRelease(), Init: p.GetInit(),
 		UID: p.GetUid(), User: p.GetUser(), Home: p.GetHome(),
-		Privilege: privileges.toWord(p.GetPrivilege(), PrivilegeNone),
-		Phase:     phases.toWord(p.GetPhase(), PhaseUnconfirmed),
+		Privilege: privileges.toValue(p.GetPrivilege(), PrivilegeNone),
+		Phase:     phases.toValue(p.GetPhase(), PhaseUnconfirmed),
 		DataDir:   p.GetDataDir(), CredentialWriteError: p.GetCredentialWriteError(),
 		Scope: Scope(p.GetScope()), ServiceManager: p.GetServiceManager(), ServiceNeeds: p.GetServiceNeeds(),
 	}
@@ -131,7 +131,7 @@ func specToWire(s Spec) *servicev1.Spec {
 
 func specFromWire(p *servicev1.Spec) Spec {
 	return Spec{
-		Name: p.GetName(), Scope: scopes.toWord(p.GetScope(), ""), User: p.GetUser(), Argv: p.GetArgv(),
+		Name: p.GetName(), Scope: scopes.toValue(p.GetScope(), ""), User: p.GetUser(), Argv: p.GetArgv(),
 		DataDir: p.GetDataDir(), RuntimeDir: p.GetRuntimeDir(), LogFile: p.GetLogFile(), Latch: p.GetLatch(),
 		StartTimeout: time.Duration(p.GetStartTimeoutS()) * time.Second,
 		StopTimeout:  time.Duration(p.GetStopTimeoutS()) * time.Second,
@@ -162,7 +162,7 @@ func detectionFromWire(p *servicev1.DetectResponse) Detection {
 		LatchAware: p.GetLatchAware(), Logs: p.GetLogs(), Linger: p.GetLinger(), Version: p.GetVersion(), Details: p.GetDetails(),
 	}
 	for _, s := range p.GetScopes() {
-		if w := scopes.toWord(s, ""); w != "" {
+		if w := scopes.toValue(s, ""); w != "" {
 			d.Scopes = append(d.Scopes, w)
 		}
 	}
@@ -214,7 +214,7 @@ func statusToWire(s Status) *servicev1.StatusResponse {
 
 func statusFromWire(p *servicev1.StatusResponse) Status {
 	s := Status{
-		State: states.toWord(p.GetState(), StateUnknown), PID: int(p.GetPid()), AtBoot: p.GetAtBoot(), Detail: p.GetDetail(),
+		State: states.toValue(p.GetState(), StateUnknown), PID: int(p.GetPid()), AtBoot: p.GetAtBoot(), Detail: p.GetDetail(),
 	}
 	if p.GetSinceS() != 0 {
 		s.Since = time.Unix(p.GetSinceS(), 0).UTC()

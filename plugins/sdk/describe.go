@@ -96,13 +96,13 @@ func (d Description) FileName() string { return "fleet-" + string(d.Kind) + "-" 
 // These expressions are compiled on first use, so that programs such as fleet-host start faster when they need
 // no plugin.
 var (
-	fileName = sync.OnceValue(func() *regexp.Regexp {
+	fileNamePattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^fleet-(transport|service|probe)-([a-z0-9][a-z0-9-]{0,31})$`)
 	})
-	optionKey = sync.OnceValue(func() *regexp.Regexp {
+	optionKeyPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 	})
-	protocol = sync.OnceValue(func() *regexp.Regexp {
+	protocolPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^fleet\.(transport|service|probe)\.v[1-9][0-9]{0,3}$`)
 	})
 )
@@ -110,7 +110,7 @@ var (
 // ParseFileName splits the base name of an executable into kind and name. It
 // returns false for any other file, such as a checksum file next to a plugin.
 func ParseFileName(base string) (Kind, string, bool) {
-	m := fileName().FindStringSubmatch(base)
+	m := fileNamePattern().FindStringSubmatch(base)
 	if m == nil {
 		return "", "", false
 	}
@@ -145,7 +145,7 @@ func (d Description) Check() error {
 	if _, _, ok := ParseFileName(d.FileName()); !ok {
 		return bad("kind %q and name %q do not form a valid plugin name", d.Kind, d.Name)
 	}
-	if d.Version == "" || !printable(d.Version, 64) || strings.ContainsAny(d.Version, " \t") {
+	if d.Version == "" || !isPrintable(d.Version, 64) || strings.ContainsAny(d.Version, " \t") {
 		return bad("version %q is empty, too long, or contains spaces or control characters", d.Version)
 	}
 	if len(d.Protocols) == 0 || len(d.Protocols) > 16 {
@@ -153,7 +153,7 @@ func (d Description) Check() error {
 	}
 
 	for _, p := range d.Protocols {
-		if m := protocol().FindStringSubmatch(p); m == nil || Kind(m[1]) != d.Kind {
+		if m := protocolPattern().FindStringSubmatch(p); m == nil || Kind(m[1]) != d.Kind {
 			return bad("protocol %q is not a protocol for this kind of plugin", p)
 		}
 	}
@@ -163,7 +163,7 @@ func (d Description) Check() error {
 	}
 
 	for _, t := range d.Targets {
-		if !printable(t, 64) || t == "" {
+		if !isPrintable(t, 64) || t == "" {
 			return bad("target %q is empty, too long, or contains control characters", t)
 		}
 	}
@@ -173,7 +173,7 @@ func (d Description) Check() error {
 			return bad("command %q is invalid: it must have 1 to 64 words, and the program name must not be empty or end in *", c)
 		}
 		for _, a := range c {
-			if !printable(a, 1024) {
+			if !isPrintable(a, 1024) {
 				return bad("command %q has a word that is too long or contains control characters", c)
 			}
 		}
@@ -184,7 +184,7 @@ func (d Description) Check() error {
 	}
 
 	for _, w := range d.Ways {
-		if !printable(w, 64) || w == "" {
+		if !isPrintable(w, 64) || w == "" {
 			return bad("the way to connect %q is empty, too long, or contains control characters", w)
 		}
 	}
@@ -194,7 +194,7 @@ func (d Description) Check() error {
 	}
 
 	for key, help := range d.Options {
-		if !optionKey().MatchString(key) || !printable(help, 256) {
+		if !optionKeyPattern().MatchString(key) || !isPrintable(help, 256) {
 			return bad("the option %q needs a key of up to 32 lower-case letters, digits and dashes, and one line of help", key)
 		}
 	}
@@ -204,20 +204,20 @@ func (d Description) Check() error {
 	}
 
 	for _, n := range d.Needs {
-		if !printable(n, 64) || n == "" {
+		if !isPrintable(n, 64) || n == "" {
 			return bad("the entry %q in Needs is empty, too long, or contains control characters", n)
 		}
 	}
 
-	if !printable(d.Summary, 256) {
+	if !isPrintable(d.Summary, 256) {
 		return bad("summary %q is too long or contains control characters", d.Summary)
 	}
 
 	return nil
 }
 
-// printable reports whether s is valid UTF-8, has no control characters and is at most `max` bytes long.
-func printable(s string, max int) bool {
+// isPrintable reports whether s is valid UTF-8, has no control characters and is at most `max` bytes long.
+func isPrintable(s string, max int) bool {
 	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
 		return r < 0x20 || (r >= 0x7f && r < 0xa0)
 	})
@@ -250,8 +250,8 @@ func (d Description) Allows(argv []string) bool {
 	})
 }
 
-// complete returns d with Schema, Kind and Protocols filled in.
-func (d Description) complete(kind Kind) Description {
+// withDefaults returns d with Schema, Kind and Protocols filled in.
+func (d Description) withDefaults(kind Kind) Description {
 	d.Schema, d.Kind = SchemaDescription, kind
 	d.Protocols = []string{kind.Protocol()}
 	if d.Targets == nil {

@@ -16,7 +16,7 @@ func description() Description {
 	return Description{
 		Name: "x", Version: "1.2.3", Targets: []string{"linux"}, Summary: "does x",
 		Commands: [][]string{{"id"}, {"systemctl", "show", "*"}, {"env", "XDG_RUNTIME_DIR=/run/user/*", "true"}},
-	}.complete(KindProbe)
+	}.withDefaults(KindProbe)
 }
 
 func TestDescribeAndVersionNeedNoHost(t *testing.T) { // R41
@@ -89,7 +89,7 @@ func TestParseFileName(t *testing.T) {
 }
 
 func TestErrorsAreRecognizedAfterTransfer(t *testing.T) {
-	for _, k := range kept {
+	for _, k := range errorsByCode {
 		err := ErrorFromWire(ErrorToWire(errors.Join(errors.New("words"), k.err)))
 		if k.err == fs.ErrPermission {
 			k.err = ErrDenied // both errors have the same gRPC code, and the receiver uses the first match, ErrDenied

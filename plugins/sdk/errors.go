@@ -22,8 +22,8 @@ var (
 	ErrInvalid     = errors.New("invalid")             // the arguments are invalid
 )
 
-// kept maps gRPC codes to the errors that errors.Is still recognizes in the receiving process.
-var kept = []struct {
+// errorsByCode maps gRPC codes to the errors that errors.Is still recognizes in the receiving process.
+var errorsByCode = []struct {
 	code codes.Code
 	err  error
 }{
@@ -47,7 +47,7 @@ func ErrorToWire(err error) error {
 	}
 
 	code := codes.Unknown
-	for _, k := range kept {
+	for _, k := range errorsByCode {
 		if errors.Is(err, k.err) {
 			code = k.code
 			break
@@ -62,15 +62,15 @@ func ErrorToWire(err error) error {
 	return status.Error(code, text)
 }
 
-// remoteError is an error from the other process. It unwraps to the matching error in `kept`, if any.
+// remoteError is an error from the other process. It unwraps to the matching error in errorsByCode, if any.
 type remoteError struct {
-	text    string
-	meaning error
-	lost    bool
+	text     string
+	sentinel error
+	connLost bool
 }
 
 func (e *remoteError) Error() string { return e.text }
-func (e *remoteError) Unwrap() error { return e.meaning }
+func (e *remoteError) Unwrap() error { return e.sentinel }
 
 // ErrorFromWire is the inverse of ErrorToWire: it converts a gRPC status from the other process back to an error.
 func ErrorFromWire(err error) error {
@@ -83,18 +83,18 @@ func ErrorFromWire(err error) error {
 		return err
 	}
 
-	for _, k := range kept {
+	for _, k := range errorsByCode {
 		if k.code == s.Code() {
-			return &remoteError{text: harmless(s.Message()), meaning: k.err}
+			return &remoteError{text: sanitizeErrorText(s.Message()), sentinel: k.err}
 		}
 	}
 
-	return &remoteError{text: harmless(s.Message()), lost: s.Code() == codes.Unavailable}
+	return &remoteError{text: sanitizeErrorText(s.Message()), connLost: s.Code() == codes.Unavailable}
 }
 
-// harmless makes an error text from the other process safe to print on a terminal, because a vendor's plugin
+// sanitizeErrorText makes an error text from the other process safe to print on a terminal, because a vendor's plugin
 // may send anything. It truncates the text and escapes all non-printing characters except newlines and tabs.
-func harmless(text string) string {
+func sanitizeErrorText(text string) string {
 	text = strings.ReplaceAll(text[:min(len(text), maxErrorText)], "\r\n", "\n")
 	var b strings.Builder
 	for _, r := range text {
@@ -111,5 +111,5 @@ func harmless(text string) string {
 // also true for a canceled call, because gRPC uses the same code for a closed connection.
 func ConnectionLost(err error) bool {
 	var r *remoteError
-	return errors.As(err, &r) && (r.lost || r.meaning == context.Canceled)
+	return errors.As(err, &r) && (r.connLost || r.sentinel == context.Canceled)
 }

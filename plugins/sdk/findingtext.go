@@ -22,7 +22,7 @@ func validText(s string) string { return strings.ToValidUTF8(s, string(unicode.R
 // firstLine shortens a finding's text to one printable line. It never joins lines, because a remedy could then become
 // a different command. A long line may be cut within a word, and ends with cutMark.
 func firstLine(s string) string {
-	if printable(s, maxFindingText) {
+	if isPrintable(s, maxFindingText) {
 		return s
 	}
 

@@ -29,7 +29,7 @@ func TestFindingTextBecomesOnePrintableLine(t *testing.T) { // R15
 func FuzzFirstLine(f *testing.F) {
 	f.Add("md0\tdegraded\r\n\xffsdb1")
 	f.Fuzz(func(t *testing.T, text string) {
-		if got := firstLine(text); !printable(got, maxFindingText) {
+		if got := firstLine(text); !isPrintable(got, maxFindingText) {
 			t.Errorf("got %q, want printable text within the limit", got)
 		}
 	})

@@ -59,14 +59,14 @@ func handOver(ctx, lifetime context.Context, socket string, conn net.Conn) (deta
 	return false, nil
 }
 
-// receiptTime is how long the host can take to receive a file descriptor.
-const receiptTime = 30 * time.Second
+// receiptTimeout is how long the host can take to receive a file descriptor.
+const receiptTimeout = 30 * time.Second
 
 // awaitReceipt waits until the host closes u, which every host does after it has received the file descriptor. The
 // sender's descriptor must stay open until then: unp_gc in the kernel of macOS flushes a socket whose only reference
 // is a message in flight.
 func awaitReceipt(ctx context.Context, u *net.UnixConn) error {
-	if err := u.SetReadDeadline(time.Now().Add(receiptTime)); err != nil {
+	if err := u.SetReadDeadline(time.Now().Add(receiptTimeout)); err != nil {
 		return err
 	}
 	stop := context.AfterFunc(ctx, func() { u.Close() })

@@ -21,32 +21,32 @@ import (
 // Machines holds the machines that a plugin can currently access. Each machine is added for the duration of one
 // call to the plugin, which refers to it by a random handle.
 type Machines struct {
-	desc Description
-	mu   sync.Mutex
-	in   map[string]Host
+	desc     Description
+	mu       sync.Mutex
+	byHandle map[string]Host
 }
 
 // NewMachines returns an empty set of machines for the plugin that d describes.
 func NewMachines(d Description) *Machines {
-	return &Machines{desc: d, in: map[string]Host{}}
+	return &Machines{desc: d, byHandle: map[string]Host{}}
 }
 
-func (m *Machines) lend(h Host) (handle string, back func()) {
+func (m *Machines) add(h Host) (handle string, back func()) {
 	handle = rand.Text()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.in[handle] = h
+	m.byHandle[handle] = h
 	return handle, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		delete(m.in, handle)
+		delete(m.byHandle, handle)
 	}
 }
 
 func (m *Machines) get(handle string) (Host, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	h, ok := m.in[handle]
+	h, ok := m.byHandle[handle]
 	if !ok {
 		return nil, ErrorToWire(fmt.Errorf("no such machine handle: %w", fs.ErrNotExist))
 	}
@@ -73,8 +73,8 @@ func (s hostServer) Facts(ctx context.Context, r *hostv1.FactsRequest) (*hostv1.
 	return &hostv1.FactsResponse{Facts: factsToWire(f)}, ErrorToWire(err)
 }
 
-// getFor returns the machine with this handle, or an error if the path p is not absolute.
-func (m *Machines) getFor(handle, p string) (Host, error) {
+// getForPath returns the machine with this handle, or an error if the path p is not absolute.
+func (m *Machines) getForPath(handle, p string) (Host, error) {
 	if !path.IsAbs(p) {
 		return nil, ErrorToWire(fmt.Errorf("%w: path %q is not absolute", ErrInvalid, p))
 	}
@@ -82,7 +82,7 @@ func (m *Machines) getFor(handle, p string) (Host, error) {
 }
 
 func (s hostServer) Statfs(ctx context.Context, r *hostv1.StatfsRequest) (*hostv1.StatfsResponse, error) {
-	h, err := s.m.getFor(r.GetMachine(), r.GetPath())
+	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -142,14 +142,14 @@ func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunR
 		return nil, ErrorToWire(err)
 	}
 
-	stdout, cut1 := cut(out.Stdout, c.Limit)
-	stderr, cut2 := cut(out.Stderr, c.Limit)
+	stdout, cut1 := truncate(out.Stdout, c.Limit)
+	stderr, cut2 := truncate(out.Stderr, c.Limit)
 	return &hostv1.RunResponse{
 		Exit: int32(out.Exit), Stdout: stdout, Stderr: stderr, Truncated: out.Truncated || cut1 || cut2,
 	}, nil
 }
 
-func cut(b []byte, limit int) ([]byte, bool) {
+func truncate(b []byte, limit int) ([]byte, bool) {
 	if len(b) > limit {
 		return b[:limit], true
 	}
@@ -157,7 +157,7 @@ func cut(b []byte, limit int) ([]byte, bool) {
 }
 
 func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*hostv1.ReadFileResponse, error) {
-	h, err := s.m.getFor(r.GetMachine(), r.GetPath())
+	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -166,12 +166,12 @@ func (s hostServer) ReadFile(ctx context.Context, r *hostv1.ReadFileRequest) (*h
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
-	b, over := cut(b, limit)
+	b, over := truncate(b, limit)
 	return &hostv1.ReadFileResponse{Content: b, Truncated: more || over}, nil
 }
 
 func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.StatResponse, error) {
-	h, err := s.m.getFor(r.GetMachine(), r.GetPath())
+	h, err := s.m.getForPath(r.GetMachine(), r.GetPath())
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ func (s hostServer) Progress(ctx context.Context, r *hostv1.ProgressRequest) (*h
 	if err != nil {
 		return nil, err
 	}
-	if m := r.GetMessage(); printable(m, 512) {
+	if m := r.GetMessage(); isPrintable(m, 512) {
 		h.Progress(ctx, m)
 	}
 	return &hostv1.ProgressResponse{}, nil

@@ -22,14 +22,14 @@ func TestRootAndInputRequireRequestedChange(t *testing.T) { // R2, R40
 
 func TestHandleNeedsAbsolutePathAndEndsWithItsCall(t *testing.T) { // R40
 	m := NewMachines(Description{})
-	handle, back := m.lend(nil)
+	handle, back := m.add(nil)
 	for path, want := range map[string]bool{"/etc": true, "etc": false} {
-		if _, err := m.getFor(handle, path); (err == nil) != want {
+		if _, err := m.getForPath(handle, path); (err == nil) != want {
 			t.Errorf("%s: got %v", path, err)
 		}
 	}
 	back()
-	if _, err := m.getFor(handle, "/etc"); err == nil {
+	if _, err := m.getForPath(handle, "/etc"); err == nil {
 		t.Error("the handle outlasts its call")
 	}
 }

@@ -67,14 +67,14 @@ func (s transportServer) Share(context.Context, *transportv1.ShareRequest) (*tra
 }
 
 func (s transportServer) HangUp(_ context.Context, r *transportv1.HangUpRequest) (*transportv1.HangUpResponse, error) {
-	s.open.end(r.GetConnection())
+	s.open.hangUp(r.GetConnection())
 	return &transportv1.HangUpResponse{}, nil
 }
 
 // openConnections holds the connections of a SharedTransport from Dial until HangUp.
 type openConnections struct {
-	mu     sync.Mutex
-	hangUp map[string]context.CancelFunc
+	mu         sync.Mutex
+	cancelByID map[string]context.CancelFunc
 }
 
 // add returns a context that ends when the host hangs up. `dial` is the context of the Dial call. If the host has
@@ -86,23 +86,23 @@ func (o *openConnections) add(dial context.Context, id string) (context.Context,
 	if err := dial.Err(); err != nil {
 		return nil, err
 	}
-	if o.hangUp[id] != nil {
+	if o.cancelByID[id] != nil {
 		return nil, fmt.Errorf("%w: connection %q is already open", ErrInvalid, id)
 	}
-	if o.hangUp == nil {
-		o.hangUp = map[string]context.CancelFunc{}
+	if o.cancelByID == nil {
+		o.cancelByID = map[string]context.CancelFunc{}
 	}
 
 	lifetime, cancel := context.WithCancel(context.Background())
-	o.hangUp[id] = cancel
+	o.cancelByID[id] = cancel
 	return lifetime, nil
 }
 
-func (o *openConnections) end(id string) {
+func (o *openConnections) hangUp(id string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if cancel := o.hangUp[id]; cancel != nil {
+	if cancel := o.cancelByID[id]; cancel != nil {
 		cancel()
-		delete(o.hangUp, id)
+		delete(o.cancelByID, id)
 	}
 }

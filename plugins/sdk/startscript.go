@@ -75,10 +75,10 @@ func shellQuote(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-var serviceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,62}$`) })
+var serviceNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,62}$`) })
 
-// maxWord limits a path or an argument in a Spec, in bytes.
-const maxWord = 4096
+// maxArgLen limits a path or an argument in a Spec, in bytes.
+const maxArgLen = 4096
 
 // Check returns an error that wraps ErrInvalid and names every field that is unsafe to put into a service file. Call it
 // at the start of Render. A spec that passes has a plain Name and User, absolute paths, and only valid UTF-8 without
@@ -92,16 +92,16 @@ func (s Spec) Check() error {
 		}
 	}
 
-	checkPath := func(field, value string) { check(path.IsAbs(value) && printable(value, maxWord), field, value) }
-	check(serviceName().MatchString(s.Name), "Spec.Name", s.Name)
-	check(serviceName().MatchString(s.User), "Spec.User", s.User)
+	checkPath := func(field, value string) { check(path.IsAbs(value) && isPrintable(value, maxArgLen), field, value) }
+	check(serviceNamePattern().MatchString(s.Name), "Spec.Name", s.Name)
+	check(serviceNamePattern().MatchString(s.User), "Spec.User", s.User)
 	checkPath("Spec.DataDir", s.DataDir)
 	checkPath("Spec.RuntimeDir", s.RuntimeDir)
 	checkPath("Spec.LogFile", s.LogFile)
 	checkPath("Spec.Latch", s.Latch)
 	check(len(s.Argv) > 0 && path.IsAbs(s.Argv[0]), "Spec.Argv", strings.Join(s.Argv, " "))
 	for _, word := range s.Argv {
-		check(printable(word, maxWord), "Spec.Argv", word)
+		check(isPrintable(word, maxArgLen), "Spec.Argv", word)
 	}
 
 	return errors.Join(problems...)

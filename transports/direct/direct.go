@@ -36,7 +36,7 @@ func (Transport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (n
 		return nil, fmt.Errorf("%w target: host %q, port %d", sdk.ErrInvalid, t.Hop.Host, t.Hop.Port)
 	}
 
-	network, err := network(t.AddressFamily)
+	network, err := networkForFamily(t.AddressFamily)
 	if err != nil {
 		return nil, err
 	}
@@ -50,13 +50,13 @@ func (Transport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (n
 
 	conn, err := d.DialContext(ctx, network, net.JoinHostPort(t.Hop.Host, strconv.Itoa(t.Hop.Port)))
 	if err != nil {
-		return nil, withMeaning(err)
+		return nil, classifyDialError(err)
 	}
 
 	return conn, nil
 }
 
-func network(family string) (string, error) {
+func networkForFamily(family string) (string, error) {
 	switch family {
 	case "", "any":
 		return "tcp", nil
@@ -68,23 +68,23 @@ func network(family string) (string, error) {
 	return "", fmt.Errorf("%w address family %q", sdk.ErrInvalid, family)
 }
 
-// withMeaning wraps a dial error so that errors.Is recognizes the kind of failure: fs.ErrNotExist for a
+// classifyDialError wraps a dial error so that errors.Is recognizes the kind of failure: fs.ErrNotExist for a
 // host name that does not exist, context.DeadlineExceeded for a timeout, and sdk.ErrUnreachable otherwise.
-func withMeaning(err error) error {
+func classifyDialError(err error) error {
 	var dns *net.DNSError
 	var timeout net.Error
 	switch {
 	case errors.As(err, &dns) && dns.IsNotFound:
-		return &meaning{err, fs.ErrNotExist}
+		return &classifiedError{err, fs.ErrNotExist}
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return &meaning{err, context.DeadlineExceeded}
+		return &classifiedError{err, context.DeadlineExceeded}
 	}
-	return &meaning{err, sdk.ErrUnreachable}
+	return &classifiedError{err, sdk.ErrUnreachable}
 }
 
-type meaning struct {
+type classifiedError struct {
 	error
-	as error
+	kind error
 }
 
-func (m *meaning) Unwrap() []error { return []error{m.error, m.as} }
+func (m *classifiedError) Unwrap() []error { return []error{m.error, m.kind} }

@@ -20,17 +20,17 @@ import (
 
 // program is a running ProxyCommand.
 type program struct {
-	command string
-	cmd     *exec.Cmd
-	endTime time.Duration
-	tried   chan struct{} // closed when cmd.Start has returned
-	exited  chan struct{} // closed after the program has ended
-	state   error         // how the program ended; valid after `exited` is closed
-	said    chan struct{} // closed when the program's standard error reaches EOF
+	command       string
+	cmd           *exec.Cmd
+	exitTimeout   time.Duration
+	startReturned chan struct{} // closed when cmd.Start has returned
+	exited        chan struct{} // closed after the program has ended
+	exitErr       error         // how the program ended; valid after `exited` is closed
+	stderrDone    chan struct{} // closed when the program's standard error reaches EOF
 
-	mu   sync.Mutex
-	last string // last line on standard error
-	hung bool   // hangUp was called, so the program's exit is not reported
+	mu             sync.Mutex
+	lastStderrLine string // last line on standard error
+	hungUp         bool   // hangUp was called, so the program's exit is not reported
 }
 
 // start starts the command with the person's shell, as ssh does. The program's standard
@@ -40,7 +40,7 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 		return nil, nil, err
 	}
 
-	theirs, ours, err := pair()
+	theirs, ours, err := socketPair()
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot create a socket for the proxy command: %w", err)
 	}
@@ -66,9 +66,9 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
 	dieWithParent(cmd.SysProcAttr)
 
-	p := &program{command: proxy.Command, cmd: cmd, endTime: cmp.Or(t.endTime, endTime),
-		tried: make(chan struct{}), exited: make(chan struct{}), said: make(chan struct{})}
-	if !t.add(p) {
+	p := &program{command: proxy.Command, cmd: cmd, exitTimeout: cmp.Or(t.exitTimeout, exitTimeout),
+		startReturned: make(chan struct{}), exited: make(chan struct{}), stderrDone: make(chan struct{})}
+	if !t.track(p) {
 		ours.Close()
 		errR.Close()
 		return nil, nil, net.ErrClosed
@@ -82,12 +82,12 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 		defer runtime.UnlockOSThread()
 
 		err := cmd.Start()
-		close(p.tried)
+		close(p.startReturned)
 		if err == nil {
 			started <- nil
-			p.state = cmd.Wait()
+			p.exitErr = cmd.Wait()
 		} else {
-			p.state = err
+			p.exitErr = err
 			started <- err
 		}
 
@@ -97,12 +97,12 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	if err := <-started; err != nil {
 		ours.Close()
 		errR.Close()
-		close(p.said)
-		t.end(p)
+		close(p.stderrDone)
+		t.stopProgram(p)
 		return nil, nil, fmt.Errorf("cannot start the shell %s for the proxy command: %w", shell, err)
 	}
 
-	go p.listen(th, errR) // this goroutine runs until the program's standard error closes, or until the plugin exits
+	go p.forwardStderr(th, errR) // this goroutine runs until the program's standard error closes, or until the plugin exits
 	return p, ours, nil
 }
 
@@ -116,8 +116,8 @@ func shellOf(environ []string) string {
 	return shell
 }
 
-// pair returns a connected pair of sockets: one for the program and one for the host process.
-func pair() (theirs *os.File, ours *net.UnixConn, err error) {
+// socketPair returns a connected pair of sockets: one for the program and one for the host process.
+func socketPair() (theirs *os.File, ours *net.UnixConn, err error) {
 	syscall.ForkLock.RLock()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err == nil {
@@ -142,9 +142,9 @@ func pair() (theirs *os.File, ours *net.UnixConn, err error) {
 	return theirs, conn.(*net.UnixConn), nil
 }
 
-// connOf returns the connection whose file descriptor is in oob, the control data of a
+// connFromControlMessage returns the connection whose file descriptor is in oob, the control data of a
 // message.
-func connOf(oob []byte) (net.Conn, error) {
+func connFromControlMessage(oob []byte) (net.Conn, error) {
 	messages, err := syscall.ParseSocketControlMessage(oob)
 	if err != nil || len(messages) != 1 {
 		return nil, errors.New("the program passed no file descriptor")
@@ -170,17 +170,17 @@ func connOf(oob []byte) (net.Conn, error) {
 // maxLine is how many bytes of the program's last line an error message quotes.
 const maxLine = 300
 
-// p.listen sends the program's standard error to the host process, and stores the last line for
+// forwardStderr sends the program's standard error to the host process, and stores the last line for
 // error messages.
-func (p *program) listen(th sdk.TransportHost, r *os.File) {
-	defer close(p.said)
+func (p *program) forwardStderr(th sdk.TransportHost, r *os.File) {
+	defer close(p.stderrDone)
 	defer r.Close()
 
 	b := make([]byte, 4<<10)
 	for {
 		n, err := r.Read(b)
 		if n > 0 {
-			p.keep(b[:n])
+			p.recordLastLine(b[:n])
 			th.Output(context.Background(), bytes.Clone(b[:n]))
 		}
 		if err != nil {
@@ -189,7 +189,7 @@ func (p *program) listen(th sdk.TransportHost, r *os.File) {
 	}
 }
 
-func (p *program) keep(b []byte) {
+func (p *program) recordLastLine(b []byte) {
 	lines := strings.FieldsFunc(string(bytes.ToValidUTF8(b, []byte("?"))), func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
 		return
@@ -200,35 +200,35 @@ func (p *program) keep(b []byte) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.last = last
+	p.lastStderrLine = last
 }
 
-// p.after waits in the background until the program has ended. It then calls f() with a description of the
+// onExit waits in the background until the program has ended. It then calls f() with a description of the
 // exit, unless the transport itself stopped the program.
-func (p *program) after(f func(how string)) {
+func (p *program) onExit(f func(how string)) {
 	go func() { // this goroutine ends when the program has ended; Transport.Close ends the program
 		<-p.exited
 		p.mu.Lock()
-		hung := p.hung
+		hung := p.hungUp
 		p.mu.Unlock()
 		if !hung {
-			timer := time.NewTimer(p.endTime)
+			timer := time.NewTimer(p.exitTimeout)
 			defer timer.Stop()
-			f(p.ended(timer.C))
+			f(p.describeExit(timer.C))
 		}
 	}()
 }
 
-// p.ended describes how the program exited, and quotes the last line of its standard error. A child process can
-// keep that pipe open, so p.ended stops waiting for output when the "until" channel fires.
-func (p *program) ended(until <-chan time.Time) string {
+// describeExit describes how the program exited, and quotes the last line of its standard error. A child process can
+// keep that pipe open, so it stops waiting for output when the "until" channel fires.
+func (p *program) describeExit(until <-chan time.Time) string {
 	select {
-	case <-p.said:
+	case <-p.stderrDone:
 	case <-until:
 	}
 	how := "exit status 0"
-	if p.state != nil {
-		how = p.state.Error()
+	if p.exitErr != nil {
+		how = p.exitErr.Error()
 	}
 	return "ended: " + how + p.stderrTail()
 }
@@ -236,27 +236,27 @@ func (p *program) ended(until <-chan time.Time) string {
 func (p *program) stderrTail() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.last == "" {
+	if p.lastStderrLine == "" {
 		return ""
 	}
-	return fmt.Sprintf("; its last output was %q", p.last)
+	return fmt.Sprintf("; its last output was %q", p.lastStderrLine)
 }
 
-// explain returns the error for a program that did not provide a connection.
-func (p *program) explain(ctx context.Context, err error) error {
+// connectError returns the error for a program that did not provide a connection.
+func (p *program) connectError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 
 	// Wait a moment for the program to end, because its exit status explains the failure
 	// better than err.
-	timer := time.NewTimer(p.endTime)
+	timer := time.NewTimer(p.exitTimeout)
 	defer timer.Stop()
 
 	var message string
 	select {
 	case <-p.exited:
-		message = "the program " + p.ended(timer.C)
+		message = "the program " + p.describeExit(timer.C)
 	case <-timer.C:
 		if errors.Is(err, errEnded) || errors.Is(err, syscall.ECONNRESET) {
 			err = errors.New("the program closed its standard output")
@@ -264,21 +264,21 @@ func (p *program) explain(ctx context.Context, err error) error {
 		message = err.Error() + p.stderrTail()
 	}
 
-	return &unreachable{fmt.Errorf("proxy command %q: %s", p.command, message)}
+	return &unreachableError{fmt.Errorf("proxy command %q: %s", p.command, message)}
 }
 
-// unreachable marks an error as sdk.ErrUnreachable without changing its text.
-type unreachable struct{ error }
+// unreachableError marks an error as sdk.ErrUnreachable without changing its text.
+type unreachableError struct{ error }
 
-func (unreachable) Unwrap() error { return sdk.ErrUnreachable }
+func (unreachableError) Unwrap() error { return sdk.ErrUnreachable }
 
 // hangUp sends SIGHUP, as ssh does, and kills the program if it does not end.
 func (p *program) hangUp() {
 	p.mu.Lock()
-	p.hung = true
+	p.hungUp = true
 	p.mu.Unlock()
 
-	if <-p.tried; p.cmd.Process == nil {
+	if <-p.startReturned; p.cmd.Process == nil {
 		return
 	}
 
@@ -289,7 +289,7 @@ func (p *program) hangUp() {
 	}
 
 	_ = p.cmd.Process.Signal(syscall.SIGHUP)
-	timer := time.NewTimer(hangupTime)
+	timer := time.NewTimer(hangupTimeout)
 	defer timer.Stop()
 
 	select {

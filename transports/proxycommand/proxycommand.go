@@ -35,19 +35,19 @@ func Describe(version string) sdk.Description {
 }
 
 const (
-	// silence is how long Start waits for the program's first output. A failing program usually exits within this
+	// firstOutputWait is how long Start waits for the program's first output. A failing program usually exits within this
 	// time. If the program works, the wait is usually short, because an SSH server sends its version at once.
-	silence = time.Second
-	// endTime is how long to wait for a program to exit after it has closed its output.
-	endTime = time.Second
-	// hangupTime is how long to wait for a program to exit after SIGHUP.
-	hangupTime = 300 * time.Millisecond
+	firstOutputWait = time.Second
+	// exitTimeout is how long to wait for a program to exit after it has closed its output.
+	exitTimeout = time.Second
+	// hangupTimeout is how long to wait for a program to exit after SIGHUP.
+	hangupTimeout = 300 * time.Millisecond
 )
 
 // Transport is the proxycommand transport. The zero value is ready to use.
 type Transport struct {
 	// Tests set these fields to replace the constants of the same names.
-	silence, endTime time.Duration
+	firstOutputWait, exitTimeout time.Duration
 
 	mu      sync.Mutex
 	closed  bool
@@ -81,11 +81,11 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 
 	fail := func(err error) (net.Conn, error) {
 		conn.Close()
-		t.end(p)
+		t.stopProgram(p)
 		return nil, err
 	}
 
-	wait := cmp.Or(t.silence, silence)
+	wait := cmp.Or(t.firstOutputWait, firstOutputWait)
 	if timeout > 0 {
 		wait = min(wait, timeout)
 	}
@@ -94,42 +94,42 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 		if timeout > 0 {
 			wait = timeout
 		} else {
-			wait = passTime
+			wait = fdPassTimeout
 		}
 
-		passed, err := receive(ctx, conn, time.Now().Add(wait))
+		passed, err := receiveConn(ctx, conn, time.Now().Add(wait))
 		if err != nil {
-			return fail(p.explain(ctx, err))
+			return fail(p.connectError(ctx, err))
 		}
 
 		conn.Close()
 		// The program has passed the connection and now exits by itself, so Close does not have
 		// to end it.
-		t.forget(p)
+		t.untrack(p)
 		return passed, nil
 	}
 
-	switch err := firstByte(ctx, conn, time.Now().Add(wait)); {
+	switch err := awaitFirstByte(ctx, conn, time.Now().Add(wait)); {
 	case err == nil, errors.Is(err, errSilent):
 	default:
-		return fail(p.explain(ctx, err))
+		return fail(p.connectError(ctx, err))
 	}
 
-	p.after(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
+	p.onExit(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
 	go func() { // this goroutine ends with the program
 		select {
 		case <-target.HungUp:
-			t.end(p)
+			t.stopProgram(p)
 		case <-p.exited:
-			t.forget(p)
+			t.untrack(p)
 		}
 	}()
 
 	return sdk.Needed{UnixConn: conn}, nil
 }
 
-// passTime is how long to wait until a program passes a file descriptor.
-const passTime = 20 * time.Second
+// fdPassTimeout is how long to wait until a program passes a file descriptor.
+const fdPassTimeout = 20 * time.Second
 
 var errSilent = errors.New("timed out waiting for the program to send data")
 
@@ -145,25 +145,25 @@ func (t *Transport) Close() error {
 
 	var wg sync.WaitGroup
 	for _, p := range all {
-		wg.Go(func() { t.end(p) })
+		wg.Go(func() { t.stopProgram(p) })
 	}
 
 	wg.Wait()
 	return nil
 }
 
-func (t *Transport) end(p *program) {
+func (t *Transport) stopProgram(p *program) {
 	p.hangUp()
-	t.forget(p)
+	t.untrack(p)
 }
 
-func (t *Transport) forget(p *program) {
+func (t *Transport) untrack(p *program) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.running, p)
 }
 
-func (t *Transport) add(p *program) bool {
+func (t *Transport) track(p *program) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
@@ -176,10 +176,10 @@ func (t *Transport) add(p *program) bool {
 	return true
 }
 
-// firstByte waits until conn has data, but does not read the data. It returns errEnded at
+// awaitFirstByte waits until conn has data, but does not read the data. It returns errEnded at
 // the end of the stream, and errSilent if no data arrives in time.
-func firstByte(ctx context.Context, conn *net.UnixConn, until time.Time) error {
-	return await(ctx, conn, until, func(fd uintptr) (bool, error) {
+func awaitFirstByte(ctx context.Context, conn *net.UnixConn, until time.Time) error {
+	return awaitReadable(ctx, conn, until, func(fd uintptr) (bool, error) {
 		var b [1]byte
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
@@ -196,9 +196,9 @@ func firstByte(ctx context.Context, conn *net.UnixConn, until time.Time) error {
 
 var errEnded = errors.New("the program closed its standard output")
 
-// await calls try() each time conn becomes readable, until try() returns true. It then returns
-// the error of that last call. If the deadline passes first, await returns errSilent.
-func await(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd uintptr) (bool, error)) error {
+// awaitReadable calls try() each time conn becomes readable, until try() returns true. It then returns
+// the error of that last call. If the deadline passes first, it returns errSilent.
+func awaitReadable(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd uintptr) (bool, error)) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
@@ -234,15 +234,15 @@ func await(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd
 	return tried
 }
 
-// receive returns the connection that a program passes as a file descriptor (ProxyUseFdpass).
-func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn, error) {
+// receiveConn returns the connection that a program passes as a file descriptor (ProxyUseFdpass).
+func receiveConn(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn, error) {
 	b, oob := make([]byte, 1), make([]byte, syscall.CmsgSpace(4))
 	var n int
 	var passed net.Conn
 	var invalid error
 
-	err := await(ctx, conn, until, func(fd uintptr) (bool, error) {
-		// The program of another connection must not inherit the descriptor before connOf has marked it.
+	err := awaitReadable(ctx, conn, until, func(fd uintptr) (bool, error) {
+		// The program of another connection must not inherit the descriptor before connFromControlMessage has marked it.
 		syscall.ForkLock.RLock()
 		defer syscall.ForkLock.RUnlock()
 		size, oobn, _, _, err := syscall.Recvmsg(int(fd), b, oob, syscall.MSG_DONTWAIT)
@@ -251,7 +251,7 @@ func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn
 		}
 		n = size
 		if err == nil && n > 0 {
-			passed, invalid = connOf(oob[:oobn])
+			passed, invalid = connFromControlMessage(oob[:oobn])
 		}
 		return true, err
 	})

@@ -108,10 +108,10 @@ func TestPassesConformanceChecks(t *testing.T) {
 		tr := &Transport{}
 		env := conformance.TransportEnv{Target: func(host string, port int) sdk.Target {
 			// The transport must wait for a program that fails, but not for a server that sends nothing.
-			tr.silence = testTimeout
+			tr.firstOutputWait = testTimeout
 			if c, err := net.Dial("tcp", net.JoinHostPort(host, strconv.Itoa(port))); err == nil {
 				c.Close()
-				tr.silence = 0
+				tr.firstOutputWait = 0
 			}
 			return sdk.Target{Destination: host, Hop: sdk.Hop{ID: "target"},
 				Proxy: sdk.Proxy{Command: nc(t, net.JoinHostPort(host, strconv.Itoa(port)), how), PassesDescriptor: how == "pass"}}
@@ -133,9 +133,9 @@ const testTimeout = 30 * time.Second
 
 func start(t *testing.T, command string, timeout time.Duration) (*Transport, *person, net.Conn, error) {
 	t.Helper()
-	tr, p := &Transport{silence: testTimeout, endTime: testTimeout}, newPerson()
+	tr, p := &Transport{firstOutputWait: testTimeout, exitTimeout: testTimeout}, newPerson()
 	if command == closesAndWaits {
-		tr.endTime = 0 // this program must reach the limit
+		tr.exitTimeout = 0 // this program must reach the limit
 	}
 	t.Cleanup(func() { tr.Close() })
 

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// lingerTime is how long a shared link stays open without a user, so that a command that visits one machine after
+	// idleTimeout is how long a shared link stays open without a user, so that a command that visits one machine after
 	// the other logs in once.
-	lingerTime = 10 * time.Second
-	// freshTime is how long after its last data a link counts as alive without a test.
-	freshTime = 500 * time.Millisecond
-	// silenceTime is how long a link can stay silent after a keepalive before a new login replaces it.
-	silenceTime = 2 * time.Second
+	idleTimeout = 10 * time.Second
+	// freshWindow is how long after its last data a link counts as alive without a test.
+	freshWindow = 500 * time.Millisecond
+	// keepaliveTimeout is how long a link can stay silent after a keepalive before a new login replaces it.
+	keepaliveTimeout = 2 * time.Second
 )
 
 // link is the login to one jump host. Its users are routes, and the links to the jump hosts behind it.
@@ -32,32 +32,32 @@ const (
 //   - A link that has ended or stays silent gets no new users. Its present users keep it, because it may only be slow.
 type link struct {
 	transport *Transport
-	login     string // Hop.Login
+	loginKey  string // Hop.Login
 	parent    *link  // the link to the previous jump host; nil for the first
 
 	// The connection that logs in sets these fields before it closes `ready`.
 	ready      chan struct{}
 	client     *ssh.Client // nil if the login has failed
 	hostKey    []byte
-	failure    error // the error that waiting connections share, if any
-	failedAt   int   // the index of the jump host that `failure` is about
+	loginErr   error // the error that waiting connections share, if any
+	failedHop  int   // the index of the jump host that loginErr is about
 	keyRefused atomic.Bool
 
 	ended          chan struct{}          // closed when the SSH connection has ended
-	why            error                  // valid after `ended` is closed
-	program        atomic.Pointer[string] // how the ProxyCommand under the link has ended
+	endErr         error                  // valid after `ended` is closed
+	programExit    atomic.Pointer[string] // how the ProxyCommand under the link has ended
 	lastReceivedAt atomic.Int64           // when data last arrived, in Unix nanoseconds: the wall clock also runs during a suspend
 
-	closing sync.Once
-	closed  chan struct{}
+	closeOnce sync.Once
+	closed    chan struct{}
 
 	// Transport.mu guards these fields.
-	users  int
-	linger *time.Timer
+	users     int
+	idleTimer *time.Timer
 }
 
 // acquire returns the link for a Hop.Login, and counts the caller as a user. If the link is new, the caller must log
-// in, and then call succeed or fail.
+// in, and then call markReady or markFailed.
 func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -66,33 +66,33 @@ func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, er
 		return nil, false, net.ErrClosed
 	}
 
-	l = t.shared[login]
+	l = t.sharedByLogin[login]
 	if l != nil && l.parent == parent {
 		l.users++
 		return l, false, nil
 	}
 
-	if t.open == nil {
-		t.open, t.shared = map[*link]bool{}, map[string]*link{}
+	if t.openLinks == nil {
+		t.openLinks, t.sharedByLogin = map[*link]bool{}, map[string]*link{}
 	}
 
-	l = &link{transport: t, login: login, parent: parent, users: 1,
+	l = &link{transport: t, loginKey: login, parent: parent, users: 1,
 		ready: make(chan struct{}), ended: make(chan struct{}), closed: make(chan struct{})}
 	if parent != nil {
 		parent.users++
 	}
 	if login != "" {
-		t.shared[login] = l
+		t.sharedByLogin[login] = l
 	}
 
 	return l, true, nil
 }
 
-// succeed makes a new link available to the connections that wait for it.
-func (l *link) succeed() error {
+// markReady makes a new link available to the connections that wait for it.
+func (l *link) markReady() error {
 	go func() { // this goroutine ends with the connection, which link.close closes
-		l.why = l.client.Wait()
-		l.retire()
+		l.endErr = l.client.Wait()
+		l.stopSharing()
 		close(l.ended)
 	}()
 
@@ -106,19 +106,19 @@ func (l *link) succeed() error {
 		return net.ErrClosed
 	}
 
-	t.open[l] = true
+	t.openLinks[l] = true
 	return nil
 }
 
-// fail wakes the connections that wait for a new link, and releases it.
-func (l *link) fail() {
-	l.retire()
+// markFailed wakes the connections that wait for a new link, and releases it.
+func (l *link) markFailed() {
+	l.stopSharing()
 	close(l.ready)
 	l.release()
 }
 
-// await waits for another connection's login. If the link is not usable and the error is nil, the caller can try again.
-func (l *link) await(ctx context.Context) (usable bool, err error) {
+// awaitLogin waits for another connection's login. If the link is not usable and the error is nil, the caller can try again.
+func (l *link) awaitLogin(ctx context.Context) (usable bool, err error) {
 	select {
 	case <-l.ready:
 	case <-ctx.Done():
@@ -126,22 +126,22 @@ func (l *link) await(ctx context.Context) (usable bool, err error) {
 	}
 
 	if l.client == nil {
-		return false, l.failure
+		return false, l.loginErr
 	}
-	if l.alive(ctx) {
+	if l.isAlive(ctx) {
 		return true, nil
 	}
 	if ctx.Err() == nil {
-		l.retire()
+		l.stopSharing()
 	}
 
 	return false, ctx.Err()
 }
 
-// alive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
-func (l *link) alive(ctx context.Context) bool {
+// isAlive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
+func (l *link) isAlive(ctx context.Context) bool {
 	lastReceived := l.lastReceivedAt.Load()
-	if time.Since(time.Unix(0, lastReceived)).Abs() < freshTime {
+	if time.Since(time.Unix(0, lastReceived)).Abs() < freshWindow {
 		return !l.hasEnded()
 	}
 
@@ -151,7 +151,7 @@ func (l *link) alive(ctx context.Context) bool {
 		answered <- err
 	}()
 
-	timer := time.NewTimer(cmp.Or(l.transport.silenceTime, silenceTime))
+	timer := time.NewTimer(cmp.Or(l.transport.keepaliveTimeout, keepaliveTimeout))
 	defer timer.Stop()
 
 	select {
@@ -164,28 +164,28 @@ func (l *link) alive(ctx context.Context) bool {
 	}
 }
 
-// retire keeps further connections from using the link.
-func (l *link) retire() {
+// stopSharing keeps further connections from using the link.
+func (l *link) stopSharing() {
 	t := l.transport
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.shared[l.login] == l {
-		delete(t.shared, l.login)
+	if t.sharedByLogin[l.loginKey] == l {
+		delete(t.sharedByLogin, l.loginKey)
 	}
 }
 
-// release removes one user. Without users, a shared link is closed after lingerTime, and any other at once.
+// release removes one user. Without users, a shared link is closed after idleTimeout, and any other at once.
 func (l *link) release() {
 	t := l.transport
 	t.mu.Lock()
 	l.users--
 	unused := l.users == 0
-	lingers := unused && t.shared[l.login] == l && !t.closed
+	lingers := unused && t.sharedByLogin[l.loginKey] == l && !t.closed
 	if lingers {
-		if l.linger != nil {
-			l.linger.Stop()
+		if l.idleTimer != nil {
+			l.idleTimer.Stop()
 		}
-		l.linger = time.AfterFunc(cmp.Or(t.lingerTime, lingerTime), l.closeIfUnused)
+		l.idleTimer = time.AfterFunc(cmp.Or(t.idleTimeout, idleTimeout), l.closeIfUnused)
 	}
 	t.mu.Unlock()
 
@@ -198,8 +198,8 @@ func (l *link) closeIfUnused() {
 	t := l.transport
 	t.mu.Lock()
 	unused := l.users == 0
-	if unused && t.shared[l.login] == l {
-		delete(t.shared, l.login)
+	if unused && t.sharedByLogin[l.loginKey] == l {
+		delete(t.sharedByLogin, l.loginKey)
 	}
 	t.mu.Unlock()
 	if unused {
@@ -209,9 +209,9 @@ func (l *link) closeIfUnused() {
 
 // l.close closes the connection and ends its ProxyCommand. The login must have ended.
 func (l *link) close() {
-	l.closing.Do(func() {
+	l.closeOnce.Do(func() {
 		l.transport.mu.Lock()
-		delete(l.transport.open, l)
+		delete(l.transport.openLinks, l)
 		l.transport.mu.Unlock()
 		close(l.closed)
 		// Release the parent first, for the reason that stream.Close gives.
@@ -239,11 +239,11 @@ func isClosed(c <-chan struct{}) bool {
 
 // lossReason says why the connection has ended.
 func (l *link) lossReason() string {
-	if how := l.program.Load(); how != nil {
+	if how := l.programExit.Load(); how != nil {
 		return *how
 	}
-	if l.why != nil {
-		return "the connection was lost: " + l.why.Error()
+	if l.endErr != nil {
+		return "the connection was lost: " + l.endErr.Error()
 	}
 	return "the connection was lost"
 }
@@ -270,6 +270,6 @@ type programHost struct {
 }
 
 func (h programHost) Lost(ctx context.Context, hop, reason string) {
-	h.link.program.Store(&reason)
+	h.link.programExit.Store(&reason)
 	h.TransportHost.Lost(ctx, hop, reason)
 }

@@ -35,7 +35,7 @@ func dialBanner(t *testing.T, tr *Transport, o *operator, target sdk.Target) (ne
 func TestConnectionsShareOneLoginPerJumpHost(t *testing.T) {
 	const connections = 6
 	o, hops := newOperator(t, server(t, ""), server(t, ""))
-	tr, target := &Transport{lingerTime: time.Hour, silenceTime: time.Hour}, sharedTarget(hops)
+	tr, target := &Transport{idleTimeout: time.Hour, keepaliveTimeout: time.Hour}, sharedTarget(hops)
 	defer tr.Close()
 
 	visit := func() {
@@ -66,7 +66,7 @@ func TestConnectionsShareOneLoginPerJumpHost(t *testing.T) {
 
 func TestUnusedLoginIsClosed(t *testing.T) {
 	o, hops := newOperator(t, server(t, ""), server(t, ""))
-	tr := &Transport{lingerTime: time.Millisecond}
+	tr := &Transport{idleTimeout: time.Millisecond}
 	defer tr.Close()
 
 	conn, err := dialBanner(t, tr, o, sharedTarget(hops))
@@ -85,7 +85,7 @@ func TestUnusedLoginIsClosed(t *testing.T) {
 func TestForgottenLoginIsReplaced(t *testing.T) {
 	o, hops := newOperator(t, server(t, ""))
 	target := sharedTarget(hops)
-	nat, err := wan.Listen(t.Context(), "127.0.0.1:0", address(hops[0]), wan.Profile{})
+	nat, err := wan.Listen(t.Context(), "127.0.0.1:0", hopAddress(hops[0]), wan.Profile{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestForgottenLoginIsReplaced(t *testing.T) {
 
 	_, port, _ := net.SplitHostPort(nat.Addr())
 	target.Jumps[0].Port, _ = strconv.Atoi(port)
-	tr := &Transport{silenceTime: 50 * time.Millisecond}
+	tr := &Transport{keepaliveTimeout: 50 * time.Millisecond}
 	defer tr.Close()
 
 	first, err := dialBanner(t, tr, o, target)

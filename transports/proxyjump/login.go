@@ -17,10 +17,10 @@ import (
 
 // login logs in to a hop over conn, and stores the hop's host key in l.
 func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (client *ssh.Client, _ error) {
-	banner := &sshlogin.Banner{Server: name(hop), Show: func(text string) { r.th.Output(ctx, []byte(text)) }}
+	banner := &sshlogin.Banner{Server: hopName(hop), Show: func(text string) { r.th.Output(ctx, []byte(text)) }}
 	defer func() { banner.End(client == nil && ctx.Err() == nil) }()
 
-	signer := &signer{th: r.th, hop: hop.ID}
+	signer := &agentSigner{th: r.th, hop: hop.ID}
 	defer signer.close()
 
 	watched := &sshlogin.Conn{Conn: activityConn{conn, l}}
@@ -47,8 +47,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 			defer close(judged)
 
 			// The host process may ask a person whether to accept the key, which takes time. This call is
-			// therefore limited by the overall dial timeout rather than by loginTime.
-			err := r.th.VerifyHostKey(ctx, hop.ID, accepted, address(hop))
+			// therefore limited by the overall dial timeout rather than by loginTimeout.
+			err := r.th.VerifyHostKey(ctx, hop.ID, accepted, hopAddress(hop))
 			l.keyRefused.Store(err != nil)
 			return err
 		},
@@ -65,7 +65,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 
 	done := make(chan result, 1)
 	go func() { // this goroutine ends when the handshake ends; closing conn ends the handshake
-		c, chans, reqs, err := ssh.NewClientConn(watched, address(hop), conf)
+		c, chans, reqs, err := ssh.NewClientConn(watched, hopAddress(hop), conf)
 		if err != nil {
 			done <- result{err: err}
 			return
@@ -96,7 +96,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 			continue
 		case <-awaitVerdict:
 			awaitKey, awaitVerdict = nil, nil
-			limit = loginTime
+			limit = loginTimeout
 			timer.Reset(limit)
 			continue
 		case <-timer.C:
@@ -114,7 +114,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 	}
 }
 
-// trimSSHPrefix() returns an error without the prefix that the SSH library adds.
+// trimSSHPrefix returns an error without the prefix that the SSH library adds.
 func trimSSHPrefix(err error) error {
 	if inner := errors.Unwrap(err); inner != nil {
 		return inner
@@ -122,15 +122,15 @@ func trimSSHPrefix(err error) error {
 	return err
 }
 
-// signer signs the login to one hop by using an ssh-agent. It connects to the agent lazily, after the host key
+// agentSigner signs the login to one hop by using an ssh-agent. It connects to the agent lazily, after the host key
 // has been accepted.
-type signer struct {
+type agentSigner struct {
 	th   sdk.TransportHost
 	hop  string
 	conn net.Conn
 }
 
-func (s *signer) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
+func (s *agentSigner) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
 	path, err := s.th.AgentSocket(ctx, s.hop)
 	if err != nil || path == "" {
 		return nil, err
@@ -144,7 +144,7 @@ func (s *signer) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error)
 	return client.Signers()
 }
 
-func (s *signer) close() {
+func (s *agentSigner) close() {
 	if s.conn != nil {
 		s.conn.Close()
 	}

@@ -45,12 +45,12 @@ type Transport struct {
 	command proxycommand.Transport
 
 	// Tests set these fields to replace the constants of the same names.
-	lingerTime, silenceTime time.Duration
+	idleTimeout, keepaliveTimeout time.Duration
 
-	mu     sync.Mutex
-	closed bool
-	open   map[*link]bool
-	shared map[string]*link // the links that further connections can use, by Hop.Login
+	mu            sync.Mutex
+	closed        bool
+	openLinks     map[*link]bool
+	sharedByLogin map[string]*link // the links that further connections can use, by Hop.Login
 }
 
 // ServesManyConnections makes Transport an sdk.SharedTransport.
@@ -71,7 +71,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	if err != nil {
 		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
 			// If the connection to an earlier hop was lost, that is the real cause, so report the earlier hop instead.
-			if hop, why, lost := r.lost(); lost {
+			if hop, why, lost := r.firstLostHop(); lost {
 				at, err = hop, errors.New(why)
 			}
 		}
@@ -79,7 +79,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 			th.Lost(ctx, at.ID, oneLine(err.Error()))
 		}
 		r.close() // after the report, so that the host process can keep waiting connections from repeating a refused login
-		return nil, fmt.Errorf("jump host %s: %w", name(at), err)
+		return nil, fmt.Errorf("jump host %s: %w", hopName(at), err)
 	}
 
 	return &stream{Conn: conn, route: r}, nil
@@ -90,19 +90,19 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 func (r *route) dial(ctx context.Context) (net.Conn, sdk.Hop, error) {
 	jumps := r.target.Jumps
 	for i := range jumps {
-		at, err := r.join(ctx, i)
+		at, err := r.addLink(ctx, i)
 		if err != nil {
 			return nil, jumps[at], err
 		}
 	}
 	last := len(jumps) - 1
-	conn, err := through(ctx, r.links[last].client, r.target.Hop)
+	conn, err := dialThrough(ctx, r.links[last].client, r.target.Hop)
 	return conn, jumps[last], err
 }
 
-// join adds a link to jump host i to the route. It uses the login of another connection if it can. If it fails, the
+// addLink adds a link to jump host i to the route. It uses the login of another connection if it can. If it fails, the
 // first result is the index of the jump host that failed.
-func (r *route) join(ctx context.Context, i int) (int, error) {
+func (r *route) addLink(ctx context.Context, i int) (int, error) {
 	hop := r.target.Jumps[i]
 	for {
 		algorithms, err := r.th.HostKeyAlgorithms(ctx, hop.ID)
@@ -118,10 +118,10 @@ func (r *route) join(ctx context.Context, i int) (int, error) {
 			return r.establish(ctx, i, l, algorithms)
 		}
 
-		usable, err := l.await(ctx)
+		usable, err := l.awaitLogin(ctx)
 		if usable {
 			r.links = append(r.links, l)
-			return i, r.th.VerifyHostKey(ctx, hop.ID, l.hostKey, address(hop))
+			return i, r.th.VerifyHostKey(ctx, hop.ID, l.hostKey, hopAddress(hop))
 		}
 
 		l.release()
@@ -129,17 +129,17 @@ func (r *route) join(ctx context.Context, i int) (int, error) {
 		case ctx.Err() != nil:
 			return i, context.Cause(ctx)
 		case err != nil:
-			return l.failedAt, err
+			return l.failedHop, err
 		}
 	}
 }
 
-// establish logs in to jump host i for a new link. Its results are those of join.
+// establish logs in to jump host i for a new link. Its results are those of addLink.
 func (r *route) establish(ctx context.Context, i int, l *link, algorithms []string) (at int, err error) {
 	hop := r.target.Jumps[i]
 	err = sshlogin.Retry(ctx, func() error {
 		at = max(i-1, 0)
-		conn, err := r.reach(ctx, hop, l)
+		conn, err := r.dialHop(ctx, hop, l)
 		if err != nil {
 			return err
 		}
@@ -155,26 +155,26 @@ func (r *route) establish(ctx context.Context, i int, l *link, algorithms []stri
 		hung := new(sshlogin.HungUp)
 		return errors.As(err, &hung) && (i > 0 || r.target.Proxy.Command == "")
 	}, func(err error) {
-		r.th.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", name(hop), err))
+		r.th.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", hopName(hop), err))
 	})
 	if err == nil {
 		r.links = append(r.links, l)
-		return i, l.succeed()
+		return i, l.markReady()
 	}
 
-	r.failed = l
+	r.failedLink = l
 	refused := l.keyRefused.Load() || sshlogin.Refused(err) != nil || sshlogin.TooManyKeys(err)
 	if ctx.Err() == nil && !refused {
-		l.failure, l.failedAt = err, at
+		l.loginErr, l.failedHop = err, at
 	}
 
 	return at, err
 }
 
-// reach connects to the jump host of a new link.
-func (r *route) reach(ctx context.Context, hop sdk.Hop, l *link) (net.Conn, error) {
+// dialHop connects to the jump host of a new link.
+func (r *route) dialHop(ctx context.Context, hop sdk.Hop, l *link) (net.Conn, error) {
 	if l.parent != nil {
-		return through(ctx, l.parent.client, hop)
+		return dialThrough(ctx, l.parent.client, hop)
 	}
 	first := sdk.Target{Hop: hop, Proxy: r.target.Proxy, AddressFamily: r.target.AddressFamily,
 		BindAddress: r.target.BindAddress, ConnectTimeout: r.target.ConnectTimeout, HungUp: l.closed}
@@ -185,43 +185,43 @@ func (r *route) reach(ctx context.Context, hop sdk.Hop, l *link) (net.Conn, erro
 }
 
 const (
-	// connectTime is the timeout for connecting to a hop if no ConnectTimeout is configured.
-	connectTime = 20 * time.Second
-	// loginTime is the timeout for a login. It is long, because some hardware keys wait until the person
+	// defaultConnectTimeout is the timeout for connecting to a hop if no ConnectTimeout is configured.
+	defaultConnectTimeout = 20 * time.Second
+	// loginTimeout is the timeout for a login. It is long, because some hardware keys wait until the person
 	// touches them.
-	loginTime = 60 * time.Second
+	loginTimeout = 60 * time.Second
 )
 
 func connectTimeoutFor(hop sdk.Hop) time.Duration {
 	if hop.ConnectTimeout > 0 {
 		return hop.ConnectTimeout
 	}
-	return connectTime
+	return defaultConnectTimeout
 }
 
-// through() connects to the next hop by way of `client`, the SSH connection to the previous jump host.
-func through(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Conn, error) {
+// dialThrough connects to the next hop by way of `client`, the SSH connection to the previous jump host.
+func dialThrough(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, connectTimeoutFor(next), fmt.Errorf("no response within %s", connectTimeoutFor(next)))
 	defer cancel()
-	conn, err := client.DialContext(ctx, "tcp", address(next))
+	conn, err := client.DialContext(ctx, "tcp", hopAddress(next))
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
-		return nil, fmt.Errorf("cannot forward the connection to %s: %w", address(next), err)
+		return nil, fmt.Errorf("cannot forward the connection to %s: %w", hopAddress(next), err)
 	}
 	return conn, nil
 }
 
-func address(h sdk.Hop) string { return net.JoinHostPort(h.Host, strconv.Itoa(h.Port)) }
+func hopAddress(h sdk.Hop) string { return net.JoinHostPort(h.Host, strconv.Itoa(h.Port)) }
 
-func name(h sdk.Hop) string { return h.User + "@" + address(h) }
+func hopName(h sdk.Hop) string { return h.User + "@" + hopAddress(h) }
 
 // Close closes the connections to all jump hosts, which ends all streams.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closed = true
-	all := slices.Collect(maps.Keys(t.open))
+	all := slices.Collect(maps.Keys(t.openLinks))
 	t.mu.Unlock()
 	for _, l := range all {
 		l.close()

@@ -16,11 +16,11 @@ import (
 
 // route holds the links that lead to one target, one per jump host, in order. Only its Dial changes it.
 type route struct {
-	th        sdk.TransportHost
-	transport *Transport
-	target    sdk.Target
-	links     []*link
-	failed    *link // a new link whose login has failed; other connections wait for it until the route is closed
+	th         sdk.TransportHost
+	transport  *Transport
+	target     sdk.Target
+	links      []*link
+	failedLink *link // a new link whose login has failed; other connections wait for it until the route is closed
 
 	closed atomic.Bool
 }
@@ -38,8 +38,8 @@ func (r *route) close() {
 	if r.closed.Swap(true) {
 		return
 	}
-	if r.failed != nil {
-		r.failed.fail()
+	if r.failedLink != nil {
+		r.failedLink.markFailed()
 	}
 	for _, l := range slices.Backward(r.links) {
 		l.release()
@@ -50,10 +50,10 @@ func (r *route) close() {
 // connection to a hop has ended too. If so, the plugin reports that hop as the cause.
 const hopLossWindow = 100 * time.Millisecond
 
-// r.lost returns the first hop whose connection has ended. That hop is the root cause, because all later hops
+// firstLostHop returns the first hop whose connection has ended. That hop is the root cause, because all later hops
 // are reached through it. The last result is false if no connection to a hop has ended, for example if only the
 // target closed its connection.
-func (r *route) lost() (sdk.Hop, string, bool) {
+func (r *route) firstLostHop() (sdk.Hop, string, bool) {
 	if r.closed.Load() || len(r.links) == 0 {
 		return sdk.Hop{}, "", false
 	}
@@ -79,15 +79,15 @@ func (r *route) lost() (sdk.Hop, string, bool) {
 // host to the host process, and then returns the error.
 type stream struct {
 	net.Conn
-	route *route
-	end   sync.Once
+	route      *route
+	reportOnce sync.Once
 }
 
 func (s *stream) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
-		s.end.Do(func() {
-			if hop, why, lost := s.route.lost(); lost {
+		s.reportOnce.Do(func() {
+			if hop, why, lost := s.route.firstLostHop(); lost {
 				s.route.th.Lost(context.Background(), hop.ID, why)
 			}
 		})

@@ -102,7 +102,7 @@ systemctl restart systemd-logind`)
 	if out := probe(); !strings.Contains(out, "login_bound_service") {
 		t.Errorf("want a blocker, got %s", out)
 	}
-	paste(logind.SpareCommand(kim, "root"))
+	paste(logind.KillExemptionCommand(kim, "root"))
 	if out := probe(); strings.Contains(out, "login_bound_service") {
 		t.Errorf("the remedy does not help: %s", out)
 	}

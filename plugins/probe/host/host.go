@@ -45,15 +45,15 @@ const (
 	skewWarn = 10 * time.Second
 )
 
-// byRepair ends the remedy of a blocker that holds ordinary orders.
-const byRepair = "; without SSH: fleet run MACHINE --repair -- "
+// repairHint ends the remedy of a blocker that holds ordinary orders.
+const repairHint = "; without SSH: fleet run MACHINE --repair -- "
 
 // Describe returns the plugin's description.
 func Describe(version string) sdk.Description {
 	return sdk.Description{
 		Name: "host", Version: version, Targets: []string{"linux", "darwin"},
 		Summary:  "checks the service, disk, memory, clock and credential",
-		Commands: [][]string{{"sysctl", "-n", "kern.memorystatus_level"}, {"sysctl", "-n", "hw.memsize"}, {"crontab", "-l"}, killSettings},
+		Commands: [][]string{{"sysctl", "-n", "kern.memorystatus_level"}, {"sysctl", "-n", "hw.memsize"}, {"crontab", "-l"}, killSettingsCommand},
 	}
 }
 
@@ -76,10 +76,10 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	}
 
 	found := []sdk.Finding{}
-	for _, look := range []func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
-		service, disk, memory, clock, credential,
+	for _, check := range []func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
+		checkService, checkDisk, checkMemory, checkClock, checkCredential,
 	} {
-		fs, err := look(ctx, h, f)
+		fs, err := check(ctx, h, f)
 		if err != nil {
 			return nil, err
 		}
@@ -89,18 +89,18 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	return found, nil
 }
 
-// needs maps each requirement that a service manager can declare to the function that checks it.
-var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
-	sdk.NeedLinger:     lingerDisabled,
-	sdk.NeedLogin:      loginBound,
-	sdk.NeedFirstLogin: awaitsLogin,
-	sdk.NeedBackground: killedAtLogout,
-	sdk.NeedCrontab:    lostAtReboot,
+// checksByNeed maps each requirement that a service manager can declare to the function that checks it.
+var checksByNeed = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
+	sdk.NeedLinger:     checkLinger,
+	sdk.NeedLogin:      reportLoginBound,
+	sdk.NeedFirstLogin: reportAwaitsLogin,
+	sdk.NeedBackground: checkLogoutKill,
+	sdk.NeedCrontab:    checkRebootEntry,
 }
 
-// service() checks whether the agent's service will still run after the account's last logout, and start after a
+// checkService checks whether the agent's service will still run after the account's last logout, and start after a
 // reboot. It checks only the requirements that the service manager plugin declares.
-func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkService(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Scope == "" { // the agent is not installed yet
 		return nil, nil
 	}
@@ -111,7 +111,7 @@ func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error
 			continue // a system service belongs to no login
 		}
 
-		check := needs[need]
+		check := checksByNeed[need]
 		if check == nil {
 			continue // skip unknown requirements, which come from a newer service manager plugin
 		}
@@ -131,7 +131,7 @@ func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error
 	return found, nil
 }
 
-func lingerDisabled(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkLinger(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	on, err := logind.Lingers(ctx, h, f.User)
 	if err != nil || on {
 		return nil, err
@@ -143,7 +143,7 @@ func lingerDisabled(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	}}, nil
 }
 
-func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
+func reportLoginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "the agent stops when the account's last login closes, and does not start at boot",
@@ -151,7 +151,7 @@ func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	}}, nil
 }
 
-func awaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
+func reportAwaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: NotAtBoot, Severity: sdk.SeverityWarn,
 		Detail: "after a reboot, the agent does not start until the account logs in",
@@ -159,8 +159,8 @@ func awaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	}}, nil
 }
 
-// lostAtReboot returns a finding if the crontab has no @reboot line that runs a program under DATA/service/.
-func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+// checkRebootEntry returns a finding if the crontab has no @reboot line that runs a program under DATA/service/.
+func checkRebootEntry(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxRead})
 	why := "crontab is missing"
 	switch {
@@ -191,25 +191,25 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 	}}, nil
 }
 
-// killSettings is the command that prints whether systemd-logind kills an account's processes at its
+// killSettingsCommand is the command that prints whether systemd-logind kills an account's processes at its
 // last logout, and to which accounts this applies. It asks systemd-logind itself, because the
 // settings can be in many files, and their defaults differ between distributions.
-var killSettings = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
+var killSettingsCommand = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
 	"KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers"}
 
-// killedAtLogout checks whether systemd-logind kills the agent at a logout. With KillUserProcesses=yes, logind kills
+// checkLogoutKill checks whether systemd-logind kills the agent at a logout. With KillUserProcesses=yes, logind kills
 // every process in the login session's cgroup, even if lingering is enabled. The probe shares the agent's cgroup, so
 // /proc/self/cgroup shows whether the agent is affected.
-func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkLogoutKill(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Init != "systemd" {
 		return nil, nil
 	}
 
-	r, err := h.Run(ctx, sdk.Command{Argv: killSettings})
+	r, err := h.Run(ctx, sdk.Command{Argv: killSettingsCommand})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if !kills(string(r.Stdout), f.User) {
+	if !killsAtLogout(string(r.Stdout), f.User) {
 		return nil, nil
 	}
 
@@ -220,20 +220,20 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 
 	spare := []string{f.User}
 	// The remedy replaces logind's list of exempt accounts. If root is exempt now, add it to the new list.
-	if !kills(string(r.Stdout), "root") {
+	if !killsAtLogout(string(r.Stdout), "root") {
 		spare = append(spare, "root")
 	}
 
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "systemd-logind kills the agent when the login that started it ends (KillUserProcesses=yes)",
-		Remedy: logind.SpareCommand(spare...),
+		Remedy: logind.KillExemptionCommand(spare...),
 	}}, nil
 }
 
-// kills reports whether systemd-logind kills the processes of an account at its last logout. `settings` is the
-// output of killSettings. If systemd-logind is not running, that output is empty and the result is false.
-func kills(settings, user string) bool {
+// killsAtLogout reports whether systemd-logind kills the processes of an account at its last logout. `settings` is the
+// output of killSettingsCommand. If systemd-logind is not running, that output is empty and the result is false.
+func killsAtLogout(settings, user string) bool {
 	lines := strings.Split(settings, "\n")
 	if len(lines) < 3 || lines[0] != "b true" {
 		return false
@@ -245,7 +245,7 @@ func kills(settings, user string) bool {
 	return !strings.Contains(exclude, name) && (only == "as 0" || strings.Contains(only, name))
 }
 
-func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {
+func checkDisk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, err error) {
 	st, err := h.Statfs(ctx, f.DataDir)
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the free disk space: %w", err)
@@ -255,28 +255,28 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	if st.ReadOnly {
 		return []sdk.Finding{{
 			Code: DiskFloor, Severity: sdk.SeverityBlock, Detail: "the file system of " + where + " is mounted read-only",
-			Remedy: "check the disk for errors, then remount the file system writable" + byRepair + "COMMAND",
+			Remedy: "check the disk for errors, then remount the file system writable" + repairHint + "COMMAND",
 		}}, nil
 	}
 
 	// Skip a file system that reports a size of 0, because it has no limit. ramfs and many FUSE mounts report that
 	// size.
-	if s := below(st.BytesFree, floor.DiskBlock, floor.DiskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
+	if s := severityFor(st.BytesFree, floor.DiskBlock, floor.DiskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,
 			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s",
-				size(st.BytesFree), where, size(floor.DiskWarn), size(floor.DiskBlock)),
-			Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
+				formatSize(st.BytesFree), where, formatSize(floor.DiskWarn), formatSize(floor.DiskBlock)),
+			Remedy: "delete files on the file system of " + where + repairHint + "rm FILE",
 		})
 	}
 
 	if st.FilesTotal > 0 {
-		if s := below(st.FilesFree, inodeBlock, inodeWarn); s != "" {
+		if s := severityFor(st.FilesFree, inodeBlock, inodeWarn); s != "" {
 			found = append(found, sdk.Finding{
 				Code: InodeFloor, Severity: s,
 				Detail: fmt.Sprintf("%d inodes free on the file system of %s; warnings start below %d, and work stops below %d",
 					st.FilesFree, where, inodeWarn, inodeBlock),
-				Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
+				Remedy: "delete files on the file system of " + where + repairHint + "rm FILE",
 			})
 		}
 	}
@@ -284,13 +284,13 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	return found, nil
 }
 
-func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
-	free, err := available(ctx, h, f)
+func checkMemory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+	free, err := availableMemory(ctx, h, f)
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the available memory: %w", err)
 	}
 
-	s := below(free, floor.MemoryBlock, floor.MemoryWarn)
+	s := severityFor(free, floor.MemoryBlock, floor.MemoryWarn)
 	if s == "" {
 		return nil, nil
 	}
@@ -298,19 +298,19 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
 		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s",
-			size(free), size(floor.MemoryWarn), size(floor.MemoryBlock)),
-		Remedy: "stop programs that use a lot of memory, or add memory" + byRepair + "COMMAND",
+			formatSize(free), formatSize(floor.MemoryWarn), formatSize(floor.MemoryBlock)),
+		Remedy: "stop programs that use a lot of memory, or add memory" + repairHint + "COMMAND",
 	}}, nil
 }
 
-// available returns how much memory programs can get without swapping, in bytes.
-func available(ctx context.Context, h sdk.Host, f sdk.Facts) (uint64, error) {
+// availableMemory returns how much memory programs can get without swapping, in bytes.
+func availableMemory(ctx context.Context, h sdk.Host, f sdk.Facts) (uint64, error) {
 	if f.OS == "darwin" {
-		percent, err := number(ctx, h, "kern.memorystatus_level")
+		percent, err := sysctlNumber(ctx, h, "kern.memorystatus_level")
 		if err != nil {
 			return 0, err
 		}
-		total, err := number(ctx, h, "hw.memsize")
+		total, err := sysctlNumber(ctx, h, "hw.memsize")
 		return total / 100 * percent, err
 	}
 
@@ -331,7 +331,7 @@ func available(ctx context.Context, h sdk.Host, f sdk.Facts) (uint64, error) {
 	return 0, errors.New("no MemAvailable in /proc/meminfo")
 }
 
-func number(ctx context.Context, h sdk.Host, name string) (uint64, error) {
+func sysctlNumber(ctx context.Context, h sdk.Host, name string) (uint64, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"sysctl", "-n", name}})
 	if err != nil {
 		return 0, err
@@ -342,7 +342,7 @@ func number(ctx context.Context, h sdk.Host, name string) (uint64, error) {
 	return strconv.ParseUint(strings.TrimSpace(string(r.Stdout)), 10, 64)
 }
 
-func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkClock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.ClockOffset == nil {
 		return nil, nil // the clocks were not compared yet
 	}
@@ -365,7 +365,7 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	}}, nil
 }
 
-func credential(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
+func checkCredential(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.CredentialWriteError == "" {
 		return nil, nil
 	}
@@ -384,7 +384,7 @@ func oneLine(s string) string {
 	return s
 }
 
-func below(have, block, warn uint64) sdk.Severity {
+func severityFor(have, block, warn uint64) sdk.Severity {
 	switch {
 	case have < block:
 		return sdk.SeverityBlock
@@ -394,7 +394,7 @@ func below(have, block, warn uint64) sdk.Severity {
 	return ""
 }
 
-func size(n uint64) string {
+func formatSize(n uint64) string {
 	switch {
 	case n >= 10<<30:
 		return fmt.Sprintf("%d GiB", n>>30)

@@ -159,7 +159,7 @@ func TestClockRemedyFitsSystem(t *testing.T) {
 		"systemsetup": {OS: "darwin", Init: "launchd"},
 	} {
 		facts.ClockOffset = &offset
-		found, err := clock(t.Context(), nil, facts)
+		found, err := checkClock(t.Context(), nil, facts)
 		if err != nil || len(found) != 1 || !strings.Contains(found[0].Remedy, want) {
 			t.Errorf("want a remedy with %s, got %+v, %v", want, found, err)
 		}
@@ -170,7 +170,7 @@ func TestDiskWarningNamesBothLimits(t *testing.T) {
 	m := healthy()
 	m.fs.BytesFree = 996 << 20
 	found, err := Probe{}.Probe(t.Context(), m)
-	if err != nil || len(found) != 1 || !strings.Contains(found[0].Detail, "warnings start below "+size(1<<30)+", and work stops below 256 MiB") {
+	if err != nil || len(found) != 1 || !strings.Contains(found[0].Detail, "warnings start below "+formatSize(1<<30)+", and work stops below 256 MiB") {
 		t.Errorf("got %+v, %v", found, err)
 	}
 }
@@ -207,7 +207,7 @@ func TestFindsCrontabLineOfPlainManager(t *testing.T) { // R30
 }
 
 func TestKillSettingsOfLogind(t *testing.T) {
-	if kills("b true\nas 0\nas 0\n", "root") {
+	if killsAtLogout("b true\nas 0\nas 0\n", "root") {
 		t.Error("systemd-logind does not kill the processes of root by default")
 	}
 
@@ -219,7 +219,7 @@ func TestKillSettingsOfLogind(t *testing.T) {
 		"b true\nas 1 \"mo\"\nas 0\n":            false,
 		"b true\nas 2 \"mo\" \"dana\"\nas 0\n":   true,
 	} {
-		if kills(settings, "dana") != want {
+		if killsAtLogout(settings, "dana") != want {
 			t.Errorf("%q: want %v", settings, want)
 		}
 	}

@@ -60,16 +60,16 @@ type suite struct {
 	checks []Check
 }
 
-type skip string
+type skipError string
 
-func (s skip) Error() string { return string(s) }
+func (s skipError) Error() string { return string(s) }
 
 // check runs one check with a deadline.
 func (s *suite) check(name string, f func(ctx context.Context) error) {
-	s.checkFor(checkTimeout, name, f)
+	s.checkWithTimeout(checkTimeout, name, f)
 }
 
-func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Context) error) {
+func (s *suite) checkWithTimeout(d time.Duration, name string, f func(ctx context.Context) error) {
 	ctx, cancel := context.WithTimeout(s.ctx, d)
 	defer cancel()
 
@@ -77,7 +77,7 @@ func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Contex
 	switch err := f(ctx).(type) {
 	case nil:
 		c.OK = true
-	case skip:
+	case skipError:
 		c.OK, c.Skipped, c.Detail = true, true, err.Error()
 	default:
 		c.Detail = err.Error()
@@ -86,75 +86,75 @@ func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Contex
 	s.checks = append(s.checks, c)
 }
 
-// watched is a Host that counts a plugin's calls. It also rejects and records any command that is not allowed
+// auditingHost is a Host that counts a plugin's calls. It also rejects and records any command that is not allowed
 // before the host key is confirmed (see sdk.PhaseUnconfirmed).
-type watched struct {
+type auditingHost struct {
 	sdk.Host
 	desc  sdk.Description
 	phase sdk.Phase
 
-	mu       sync.Mutex
-	calls    int
-	breaches []string
+	mu         sync.Mutex
+	calls      int
+	violations []string
 }
 
-func (w *watched) count() {
+func (w *auditingHost) countCall() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.calls++
 }
 
-func (w *watched) Facts(ctx context.Context) (sdk.Facts, error) {
+func (w *auditingHost) Facts(ctx context.Context) (sdk.Facts, error) {
 	f, err := w.Host.Facts(ctx)
 	f.Phase = w.phase
 	return f, err
 }
 
-func (w *watched) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
-	w.count()
+func (w *auditingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+	w.countCall()
 	if w.phase == sdk.PhaseUnconfirmed && (c.AsRoot || len(c.Stdin) > 0 || !w.desc.Allows(c.Argv)) {
 		w.mu.Lock()
-		w.breaches = append(w.breaches, fmt.Sprintf("%q", c.Argv))
+		w.violations = append(w.violations, fmt.Sprintf("%q", c.Argv))
 		w.mu.Unlock()
 		return sdk.Result{}, sdk.ErrDenied
 	}
 	return w.Host.Run(ctx, c)
 }
 
-func (w *watched) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
-	w.count()
+func (w *auditingHost) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
+	w.countCall()
 	return w.Host.Statfs(ctx, p)
 }
 
-func (w *watched) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
-	w.count()
+func (w *auditingHost) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
+	w.countCall()
 	return w.Host.ReadFile(ctx, p, limit)
 }
 
-func (w *watched) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
-	w.count()
+func (w *auditingHost) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
+	w.countCall()
 	return w.Host.Stat(ctx, p)
 }
 
-// unreachable is a Host whose connection to the machine is lost. Only Facts still works.
-type unreachable struct{ facts sdk.Facts }
+// unreachableHost is a Host whose connection to the machine is lost. Only Facts still works.
+type unreachableHost struct{ facts sdk.Facts }
 
-func (u unreachable) Facts(context.Context) (sdk.Facts, error) { return u.facts, nil }
+func (u unreachableHost) Facts(context.Context) (sdk.Facts, error) { return u.facts, nil }
 
-func (unreachable) Statfs(context.Context, string) (sdk.FSStat, error) {
+func (unreachableHost) Statfs(context.Context, string) (sdk.FSStat, error) {
 	return sdk.FSStat{}, sdk.ErrUnreachable
 }
 
-func (unreachable) Run(context.Context, sdk.Command) (sdk.Result, error) {
+func (unreachableHost) Run(context.Context, sdk.Command) (sdk.Result, error) {
 	return sdk.Result{}, sdk.ErrUnreachable
 }
 
-func (unreachable) ReadFile(context.Context, string, int) ([]byte, bool, error) {
+func (unreachableHost) ReadFile(context.Context, string, int) ([]byte, bool, error) {
 	return nil, false, sdk.ErrUnreachable
 }
 
-func (unreachable) Stat(context.Context, string) (sdk.FileInfo, error) {
+func (unreachableHost) Stat(context.Context, string) (sdk.FileInfo, error) {
 	return sdk.FileInfo{}, sdk.ErrUnreachable
 }
 
-func (unreachable) Progress(context.Context, string) {}
+func (unreachableHost) Progress(context.Context, string) {}

@@ -66,7 +66,7 @@ func TestLateCallIsReportedWithItsEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end := make(chan struct{})
 		defer close(end)
-		if err := soon("the connection was closed", func() { <-end }); err == nil || !strings.HasSuffix(err.Error(), "after the connection was closed") {
+		if err := expectPromptReturn("the connection was closed", func() { <-end }); err == nil || !strings.HasSuffix(err.Error(), "after the connection was closed") {
 			t.Errorf(`got %v, want an error ending in "after the connection was closed"`, err)
 		}
 	})

@@ -19,13 +19,13 @@ type Prober interface {
 }
 
 // Local returns a Prober for a probe in this process.
-func Local(p sdk.Probe) Prober { return local{p} }
+func Local(p sdk.Probe) Prober { return localProber{p} }
 
-type local struct{ p sdk.Probe }
+type localProber struct{ p sdk.Probe }
 
-func (l local) Codes(context.Context) ([]string, error) { return l.p.Codes(), nil }
+func (l localProber) Codes(context.Context) ([]string, error) { return l.p.Codes(), nil }
 
-func (l local) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
+func (l localProber) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	return l.p.Probe(ctx, h)
 }
 
@@ -35,7 +35,7 @@ type ProbeEnv struct {
 	Host        sdk.Host // the machine that the probe examines; the checks change nothing on it
 }
 
-var code = regexp.MustCompile(`^([a-z0-9][a-z0-9-]*\.)?[a-z][a-z0-9]*(_[a-z0-9]+)*$`)
+var codePattern = regexp.MustCompile(`^([a-z0-9][a-z0-9-]*\.)?[a-z][a-z0-9]*(_[a-z0-9]+)*$`)
 
 // Probe runs the conformance checks for a probe, and returns their results.
 func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
@@ -50,7 +50,7 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		}
 
 		for i, c := range codes {
-			if !code.MatchString(c) || len(c) > 63 {
+			if !codePattern.MatchString(c) || len(c) > 63 {
 				return fmt.Errorf("code %q must be lower-case words joined by underscores", c)
 			}
 			if slices.Contains(codes[:i], c) {
@@ -61,16 +61,16 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		return nil
 	})
 
-	h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
+	h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
 	s.check("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
 		_, err := p.Probe(ctx, h)
-		if len(h.breaches) > 0 {
-			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.breaches, ", "))
+		if len(h.violations) > 0 {
+			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.violations, ", "))
 		}
 		return err
 	})
 
-	resident := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseResident}
+	resident := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseResident}
 	s.check("findings have a known code, a detail and a remedy", func(ctx context.Context) error {
 		found, err := p.Probe(ctx, resident)
 		if err != nil {
@@ -97,13 +97,13 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 
 	s.check("an unreachable machine causes an error", func(ctx context.Context) error { // R15
 		if resident.calls == 0 {
-			return skip("the probe does not access the machine")
+			return skipError("the probe does not access the machine")
 		}
 		facts, err := resident.Facts(ctx)
 		if err != nil {
 			return err
 		}
-		if found, err := p.Probe(ctx, unreachable{facts}); err == nil {
+		if found, err := p.Probe(ctx, unreachableHost{facts}); err == nil {
 			return fmt.Errorf("the probe reported %d findings for an unreachable machine instead of an error", len(found))
 		}
 		return nil
@@ -112,14 +112,14 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 	s.check("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
-		return soon("its context had ended", func() { _, _ = p.Probe(ctx, env.Host) })
+		return expectPromptReturn("its context had ended", func() { _, _ = p.Probe(ctx, env.Host) })
 	})
 	return s.checks
 }
 
-// soon returns an error if f runs longer than five seconds. The event argument describes what should have made f
+// expectPromptReturn returns an error if f runs longer than five seconds. The event argument describes what should have made f
 // return, and appears in the error.
-func soon(event string, f func()) error {
+func expectPromptReturn(event string, f func()) error {
 	done := make(chan struct{})
 	go func() { // this goroutine never ends if f() does not return
 		defer close(done)

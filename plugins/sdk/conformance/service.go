@@ -29,8 +29,8 @@ type ServiceEnv struct {
 	SetLatch func(on bool) error
 }
 
-// awkward lists directory names with special characters.
-var awkward = []string{
+// awkwardDirNames lists directory names with special characters.
+var awkwardDirNames = []string{
 	"with space", "quote'single", `quote"double`, `back\slash`, "dollar$HOME", "percent%h%%", "semi;colon",
 	"amp&<tag>", "ünïcødé-日本", "glob*?[x]", "equals=sign", "tilde~", "brace{a,b}", "hash#mark", "paren(s)", "!bang", "`tick`",
 }
@@ -44,10 +44,10 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	s := &suite{ctx: ctx}
 	var found sdk.Detection
 	s.check("only commands in the description run before the host key is confirmed", func(ctx context.Context) error {
-		h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
+		h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseUnconfirmed}
 		d, err := m.Detect(ctx, h)
-		if len(h.breaches) > 0 {
-			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.breaches, ", "))
+		if len(h.violations) > 0 {
+			return fmt.Errorf("the plugin ran %s, which its description does not list", strings.Join(h.violations, ", "))
 		}
 		found = d
 		return err
@@ -83,23 +83,23 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 			return errors.New("two calls of Render returned different files for the same facts and spec")
 		}
 
-		return renderedWell(a, env.Spec)
+		return checkRendered(a, env.Spec)
 	})
 
 	s.check("render handles directories with special characters", func(ctx context.Context) error {
 		var problems []string
-		for _, a := range awkward {
-			spec := moved(env.Spec, path.Join("/srv", a))
+		for _, a := range awkwardDirNames {
+			spec := specInDir(env.Spec, path.Join("/srv", a))
 			r, err := m.Render(ctx, env.Facts, spec)
 			if err != nil {
 				continue
 			}
-			if err := renderedWell(r, spec); err != nil {
+			if err := checkRendered(r, spec); err != nil {
 				problems = append(problems, fmt.Sprintf("%q: %v", a, err))
 			}
 		}
 
-		return joined(problems)
+		return joinProblems(problems)
 	})
 
 	s.check("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
@@ -113,21 +113,21 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		}
 
 		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
-			spec := moved(env.Spec, path.Join("/srv", a))
+			spec := specInDir(env.Spec, path.Join("/srv", a))
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unchecked(ctx, m, env, a)))
+				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unvalidatedFields(ctx, m, env, a)))
 			}
 		}
 
 		if problems != nil {
-			return fmt.Errorf("call Spec.Check in Render: %w", joined(problems))
+			return fmt.Errorf("call Spec.Check in Render: %w", joinProblems(problems))
 		}
 
 		return nil
 	})
 
 	s.check("an unreachable machine has an unknown status", func(ctx context.Context) error {
-		st, err := m.Status(ctx, unreachable{env.Facts}, env.Spec)
+		st, err := m.Status(ctx, unreachableHost{env.Facts}, env.Spec)
 		if err == nil && st.State != sdk.StateUnknown {
 			return fmt.Errorf("the Status method returned state %q for an unreachable machine", st.State)
 		}
@@ -137,12 +137,12 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	s.check("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
-		return soon("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
+		return expectPromptReturn("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
 	})
 
-	canStart(s, m, env)
+	checkStartable(s, m, env)
 	if !env.Live {
-		s.check("a test service", func(context.Context) error { return skip("the test may not change anything here") })
+		s.check("a test service", func(context.Context) error { return skipError("the test may not change anything here") })
 		return s.checks
 	}
 
@@ -157,26 +157,26 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	return s.checks
 }
 
-// joined returns one error for all problems, or nil if there are none.
-func joined(problems []string) error {
+// joinProblems returns one error for all problems, or nil if there are none.
+func joinProblems(problems []string) error {
 	if len(problems) == 0 {
 		return nil
 	}
 	return errors.New(strings.Join(problems, "; "))
 }
 
-// moved returns a copy of the spec for an installation in another directory.
-func moved(s sdk.Spec, dir string) sdk.Spec {
+// specInDir returns a copy of the spec for an installation in another directory.
+func specInDir(s sdk.Spec, dir string) sdk.Spec {
 	s.DataDir, s.Latch, s.LogFile = dir, path.Join(dir, "latch"), path.Join(dir, "log")
 	s.Argv = append([]string{path.Join(dir, "agentd")}, s.Argv[1:]...)
 	s.Argv = append(s.Argv, "--data", dir)
 	return s
 }
 
-// unchecked names the fields of the spec from which Render copies a bad text into its files. If there is none, it
-// names all fields in which moved() puts the text.
-func unchecked(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text string) string {
-	bad := moved(env.Spec, path.Join("/srv", text))
+// unvalidatedFields names the fields of the spec from which Render copies a bad text into its files. If there is none, it
+// names all fields in which specInDir() puts the text.
+func unvalidatedFields(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text string) string {
+	bad := specInDir(env.Spec, path.Join("/srv", text))
 	var all, copied []string
 	for _, field := range []struct {
 		name  string
@@ -203,7 +203,7 @@ func unchecked(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text s
 	return strings.Join(copied, ", ")
 }
 
-func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
+func checkRendered(r sdk.Rendered, spec sdk.Spec) error {
 	if r.Unit == "" || len(r.Files) == 0 {
 		return errors.New("the unit name or the files are missing")
 	}
@@ -226,9 +226,9 @@ func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
 
 // checkLifecycle registers, starts, stops and removes the service.
 func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
-	h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
+	h := &auditingHost{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
 	standIns := standIns{env.Spec}
-	spec := standIns.wrapped()
+	spec := standIns.wrappedSpec()
 
 	is := func(ctx context.Context, want ...sdk.State) (sdk.Status, error) {
 		var st sdk.Status
@@ -246,12 +246,12 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 	// If a step fails, the later steps are skipped, because they depend on it.
 	ok := true
 	step := func(name string, f func(ctx context.Context) error) {
-		s.checkFor(stepTimeout, name, func(ctx context.Context) error {
+		s.checkWithTimeout(stepTimeout, name, func(ctx context.Context) error {
 			if !ok {
-				return skip("an earlier step failed")
+				return skipError("an earlier step failed")
 			}
 			err := f(ctx)
-			if _, skipped := err.(skip); !skipped {
+			if _, skipped := err.(skipError); !skipped {
 				ok = err == nil
 			}
 			return err
@@ -300,7 +300,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 		st, err := is(ctx, sdk.StateRunning)
 		switch {
 		case err != nil:
-			return notStarted(ctx, m, h, spec, err, started)
+			return explainNotRunning(ctx, m, h, spec, err, started)
 		case st.PID == 0:
 			return errors.New("the status has no process ID")
 		case st.AtBoot != atBoot:
@@ -344,14 +344,14 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 	} {
 		s.check(c.name, func(ctx context.Context) error {
 			if !ok {
-				return skip("an earlier step failed")
+				return skipError("an earlier step failed")
 			}
 			return c.check(ctx, h)
 		})
 	}
 
 	step("the service restarts after a crash", func(ctx context.Context) error { // R29
-		return standIns.crash(ctx, h, func() sdk.Status {
+		return standIns.checkCrashRestart(ctx, h, func() sdk.Status {
 			st, _ := m.Status(ctx, h, spec)
 			return st
 		})
@@ -368,7 +368,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 	step("the command for fleet start starts the service", func(ctx context.Context) error {
 		argv := startcommand.Of(ctx, m, env.Facts, spec, r)
 		if len(argv) == 0 {
-			return skip("Rendered.StartArgv is empty, so fleet start cannot start this service; if the command needs root, use sdk.WithSudo")
+			return skipError("Rendered.StartArgv is empty, so fleet start cannot start this service; if the command needs root, use sdk.WithSudo")
 		}
 		if spec.Scope == sdk.ScopeUser && env.Facts.OS == "linux" { // agentd also sets this variable if the login has not
 			argv = append([]string{"/bin/sh", "-c", `XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)} exec "$@"`, "sh"}, argv...)
@@ -395,7 +395,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 
 	step("the service does not start while the latch exists", func(ctx context.Context) error { // R29
 		if !found.LatchAware {
-			return skip("Detect reports that the service manager ignores the latch")
+			return skipError("Detect reports that the service manager ignores the latch")
 		}
 		if err := env.SetLatch(true); err != nil {
 			return err

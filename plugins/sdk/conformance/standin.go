@@ -16,7 +16,7 @@ type standIns struct {
 	spec sdk.Spec // the original spec
 }
 
-func (s standIns) file(name string) string { return path.Join(s.spec.DataDir, "conformance-"+name) }
+func (s standIns) pathOf(name string) string { return path.Join(s.spec.DataDir, "conformance-"+name) }
 
 // wrapper starts one process as agentd starts a session, in a process group of its own, and then becomes the agent.
 const wrapper = `#!/bin/sh
@@ -29,17 +29,17 @@ echo $$ >>"$0.starts"
 exec "$@"
 `
 
-// wrapped returns the spec to register.
-func (s standIns) wrapped() sdk.Spec {
+// wrappedSpec returns the spec to register.
+func (s standIns) wrappedSpec() sdk.Spec {
 	spec := s.spec
-	spec.Argv = append([]string{s.file("wrapper")}, spec.Argv...)
+	spec.Argv = append([]string{s.pathOf("wrapper")}, spec.Argv...)
 	return spec
 }
 
 func (s standIns) files() []sdk.File {
 	const guard = `[ ! -O "$0" ] || echo "$1 own" >>"${0%/*}/conformance-guard"` + "\n"
 	return []sdk.File{
-		{Path: s.file("wrapper"), Mode: 0o700, Owner: s.spec.User, Content: []byte(wrapper)},
+		{Path: s.pathOf("wrapper"), Mode: 0o700, Owner: s.spec.User, Content: []byte(wrapper)},
 		{Path: s.spec.GuardFile(), Mode: 0o600, Owner: s.spec.User, Content: []byte(guard)},
 	}
 }
@@ -60,7 +60,7 @@ func (s standIns) checkGuard(ctx context.Context, h sdk.Host) error {
 // awaitSession waits until the wrapper has started the stand-in for a session.
 func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 	for {
-		if pid, _, _ := h.ReadFile(ctx, s.file("wrapper.pid"), 0); len(pid) > 0 {
+		if pid, _, _ := h.ReadFile(ctx, s.pathOf("wrapper.pid"), 0); len(pid) > 0 {
 			return nil
 		}
 		if !waitPollDelay(ctx) {
@@ -69,16 +69,16 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 	}
 }
 
-// crash kills the agent, and returns an error unless the service manager starts it again. The service has started
+// checkCrashRestart kills the agent, and returns an error unless the service manager starts it again. The service has started
 // twice so far. The process ID comes from the wrapper, because Status may report that of a supervisor.
-func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
+func (s standIns) checkCrashRestart(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
 	ctx, cancel := context.WithTimeout(ctx, respawnTimeout)
 	defer cancel()
 
 	killed := 0 // the number of starts before the crash
 	for {
 		st := status()
-		b, _, _ := h.ReadFile(ctx, s.file("wrapper.starts"), 0)
+		b, _, _ := h.ReadFile(ctx, s.pathOf("wrapper.starts"), 0)
 		switch pids := strings.Fields(string(b)); {
 		case killed == 0 && len(pids) >= 2:
 			killed = len(pids)
@@ -108,7 +108,7 @@ func waitPollDelay(ctx context.Context) bool {
 // stopSession returns an error if the stand-in for a session is no longer running.
 func (s standIns) stopSession(ctx context.Context, h sdk.Host) error {
 	const script = `pid=$(cat "$0") && state=$(cat "/proc/$pid/stat" 2>/dev/null || true) && case $state in *") Z "*) false ;; *) kill "$pid" ;; esac`
-	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", script, s.file("wrapper.pid")}})
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", script, s.pathOf("wrapper.pid")}})
 	if err == nil && r.Exit != 0 {
 		return errors.New("the restart killed a child process of the service; signal only the main process, or every session dies with the agent")
 	}

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// canStart checks for mistakes that would keep the plugin from starting a service on any machine. It does not
+// checkStartable checks for mistakes that would keep the plugin from starting a service on any machine. It does not
 // change the test machine.
-func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
+func checkStartable(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 	s.check("start and restart act on the machine and report a failure", func(ctx context.Context) error {
 		acts := func(name string, do func(context.Context, sdk.Host, sdk.Spec) error) error {
-			h := &watched{Host: unreachable{env.Facts}, phase: sdk.PhaseChange}
+			h := &auditingHost{Host: unreachableHost{env.Facts}, phase: sdk.PhaseChange}
 			err := do(ctx, h, env.Spec)
 			h.mu.Lock()
 			defer h.mu.Unlock()
@@ -48,7 +48,7 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			return err
 		}
 
-		h := &recorder{unreachable: unreachable{env.Facts}, latch: spec.Latch}
+		h := &recordingHost{unreachableHost: unreachableHost{env.Facts}, latch: spec.Latch}
 		h.facts.Phase = sdk.PhaseChange
 		for _, f := range r.Files {
 			h.text.Write(f.Content)
@@ -57,12 +57,12 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 		// Some service managers receive the program on a command line instead of in a file. If the files lack the
 		// program or its argument, call Reload, Enable and Start, and search the commands that they run too.
 		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
-			if !h.has(program) || !h.has(argument) {
+			if !h.hasRecorded(program) || !h.hasRecorded(argument) {
 				_ = do(ctx, h, spec)
 			}
 		}
 
-		if !h.has(program) || !h.has(argument) {
+		if !h.hasRecorded(program) || !h.hasRecorded(argument) {
 			return errors.New("Spec.Argv not found in full in the rendered files or the Reload, Enable and Start commands")
 		}
 
@@ -70,16 +70,16 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 	})
 }
 
-// recorder is a Host that only records commands. Each command succeeds without output, and every path
+// recordingHost is a Host that only records commands. Each command succeeds without output, and every path
 // except the latch exists.
-type recorder struct {
-	unreachable
+type recordingHost struct {
+	unreachableHost
 	latch string
 	mu    sync.Mutex
 	text  strings.Builder
 }
 
-func (h *recorder) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
+func (h *recordingHost) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.text.Len() < 4*sdk.MaxRead {
@@ -88,22 +88,22 @@ func (h *recorder) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
 	return sdk.Result{}, nil
 }
 
-func (h *recorder) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
+func (h *recordingHost) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
 	if p == h.latch {
 		return sdk.FileInfo{}, fs.ErrNotExist
 	}
 	return sdk.FileInfo{Mode: 0o700}, nil
 }
 
-func (h *recorder) has(word string) bool {
+func (h *recordingHost) hasRecorded(word string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return strings.Contains(h.text.String(), word)
 }
 
-// notStarted explains why a service is not running: it adds Start's error and a log excerpt to err. It works
+// explainNotRunning explains why a service is not running: it adds Start's error and a log excerpt to err. It works
 // even if ctx has expired.
-func notStarted(ctx context.Context, m sdk.ServiceManager, h sdk.Host, spec sdk.Spec, err, started error) error {
+func explainNotRunning(ctx context.Context, m sdk.ServiceManager, h sdk.Host, spec sdk.Spec, err, started error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if started != nil {

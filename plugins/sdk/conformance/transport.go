@@ -43,7 +43,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	s.check("the transport reads nothing, and data passes in both directions", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -87,7 +87,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	s.check("the data of two connections is not mixed", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -114,7 +114,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	s.check("the connection ends when the server closes it", func(ctx context.Context) error {
 		port, end, err := listen(func(c net.Conn) error { return nil })
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -127,13 +127,13 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		defer c.Close()
 
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-		return expectEnd(c)
+		return expectClosed(c)
 	})
 
 	s.check("connecting to a closed port gives an error with a text", func(ctx context.Context) error {
 		port, end, err := listen(func(net.Conn) error { return nil })
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 
 		end()
@@ -152,7 +152,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	s.check("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
-		return soon("its context had ended", func() {
+		return expectPromptReturn("its context had ended", func() {
 			if c, err := d.Dial(ctx, target("127.0.0.1", 1)); err == nil {
 				c.Close()
 			}
@@ -160,9 +160,9 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 	})
 	switch env.Way {
 	case sdk.WayJumps:
-		s.jumping(d, env)
+		s.checkJumpHosts(d, env)
 	case sdk.WayProgram:
-		s.running(d, env)
+		s.checkProxyCommand(d, env)
 	}
 	return s.checks
 }
@@ -182,8 +182,8 @@ func expect(c net.Conn, want string) error {
 	return nil
 }
 
-// expectEnd returns an error unless the connection closes after at most the greeting.
-func expectEnd(c net.Conn) error {
+// expectClosed returns an error unless the connection closes after at most the greeting.
+func expectClosed(c net.Conn) error {
 	got, err := io.ReadAll(io.LimitReader(c, int64(len(greeting))+1))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return errors.New("the connection is still open")
@@ -234,12 +234,12 @@ type Hops interface {
 	Heard(ctx context.Context) string
 }
 
-// jumping checks connections through jump hosts.
-func (s *suite) jumping(d Dialer, env TransportEnv) {
+// checkJumpHosts checks connections through jump hosts.
+func (s *suite) checkJumpHosts(d Dialer, env TransportEnv) {
 	s.check("the transport does not log in to a jump host whose key is refused", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -266,7 +266,7 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 	s.check("a lost jump host ends the connection and is reported", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -280,7 +280,7 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 		hops := env.Hops.Hops()
 		last := hops[len(hops)-1].ID
 		env.Hops.Drop(last)
-		if err := expectEnd(c); err != nil {
+		if err := expectClosed(c); err != nil {
 			return err
 		}
 
@@ -295,8 +295,8 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 	})
 }
 
-// running checks connections through a ProxyCommand.
-func (s *suite) running(d Dialer, env TransportEnv) {
+// checkProxyCommand checks connections through a ProxyCommand.
+func (s *suite) checkProxyCommand(d Dialer, env TransportEnv) {
 	s.check("the output and the exit code of a failed program are reported", func(ctx context.Context) error {
 		t := env.Target("127.0.0.1", 1)
 		t.Proxy.Command = "echo conformance-word >&2 && exit 9"
@@ -328,7 +328,7 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 			return echo(c)
 		})
 		if err != nil {
-			return skip(err.Error())
+			return skipError(err.Error())
 		}
 		defer end()
 
@@ -338,6 +338,6 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 		}
 
 		c.Close()
-		return soon("the connection was closed", func() { <-gone })
+		return expectPromptReturn("the connection was closed", func() { <-gone })
 	})
 }

@@ -22,8 +22,8 @@ type Host struct {
 	// Program answers Run. If it is nil, no program exists on the machine.
 	Program func(sdk.Command) (sdk.Result, error)
 
-	mu  sync.Mutex
-	ran []sdk.Command
+	mu       sync.Mutex
+	commands []sdk.Command
 }
 
 // NewHost returns a Linux machine without files or programs. Its account, dana, can use sudo.
@@ -47,7 +47,7 @@ func (h *Host) Spec(scope sdk.Scope) sdk.Spec {
 func (h *Host) Ran() []sdk.Command {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.ran)
+	return slices.Clone(h.commands)
 }
 
 // Facts implements sdk.Host.
@@ -64,7 +64,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	h.ran = append(h.ran, c)
+	h.commands = append(h.commands, c)
 	switch {
 	case ctx.Err() != nil:
 		return sdk.Result{}, ctx.Err()

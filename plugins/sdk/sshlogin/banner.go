@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// stallTime is how long a login can continue after a banner before the banner is shown.
-	stallTime = 3 * time.Second
+	// stallTimeout is how long a login can continue after a banner before the banner is shown.
+	stallTimeout = 3 * time.Second
 	// maxBanner is how many bytes of a login's banners are kept.
 	maxBanner = 16 << 10
 	// bannerPrefix precedes the name of the sender.
@@ -26,7 +26,7 @@ type Banner struct {
 	Show func(text string)
 
 	mu       sync.Mutex
-	held     string
+	pending  string
 	received int // bytes
 	stall    *time.Timer
 }
@@ -38,17 +38,17 @@ func (b *Banner) Add(message string) error {
 
 	message = message[:min(len(message), maxBanner-b.received)]
 	b.received += len(message)
-	b.held += message
+	b.pending += message
 	if b.stall == nil {
-		b.stall = time.AfterFunc(stallTime, func() { b.release(true) })
+		b.stall = time.AfterFunc(stallTimeout, func() { b.flush(true) })
 	}
 	return nil
 }
 
 // End shows the remaining text if the login failed, and discards it otherwise. Call it after the handshake.
-func (b *Banner) End(failed bool) { b.release(failed) }
+func (b *Banner) End(failed bool) { b.flush(failed) }
 
-func (b *Banner) release(show bool) {
+func (b *Banner) flush(show bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -57,8 +57,8 @@ func (b *Banner) release(show bool) {
 		b.stall = nil
 	}
 
-	text := strings.TrimSpace(strings.ReplaceAll(b.held, "\r\n", "\n"))
-	b.held = ""
+	text := strings.TrimSpace(strings.ReplaceAll(b.pending, "\r\n", "\n"))
+	b.pending = ""
 	if show && text != "" { // indented, so that no line passes for one of fleet's
 		b.Show(bannerPrefix + b.Server + ":\n  " + strings.ReplaceAll(text, "\n", "\n  ") + "\n")
 	}

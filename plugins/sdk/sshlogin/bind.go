@@ -47,19 +47,19 @@ type keyExchange struct {
 
 	unparsed   []byte
 	identified bool // the server's identification line has passed
-	over       bool
+	done       bool
 }
 
 // observe takes the next bytes from the server.
 func (k *keyExchange) observe(p []byte) {
-	if k.over {
+	if k.done {
 		return
 	}
 	k.unparsed = append(k.unparsed, p...)
-	for !k.over && k.parseNext() {
+	for !k.done && k.parseNext() {
 	}
-	if k.over || len(k.unparsed) > maxUnparsed {
-		k.over = true
+	if k.done || len(k.unparsed) > maxUnparsed {
+		k.done = true
 		k.unparsed = nil
 	}
 }
@@ -82,14 +82,14 @@ func (k *keyExchange) parseNext() bool {
 
 	k.unparsed = rest
 	if len(packet) < 2 || int(packet[0]) > len(packet)-2 {
-		k.over = true
+		k.done = true
 		return false
 	}
 
 	payload := packet[1 : len(packet)-int(packet[0])]
 	switch payload[0] {
 	case msgNewKeys:
-		k.over = true
+		k.done = true
 	case msgReply, msgGroupReply:
 		k.parseReply(payload[1:])
 	}

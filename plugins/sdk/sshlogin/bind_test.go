@@ -14,7 +14,7 @@ const exchange = "hello\r\nSSH-2.0-x\r\n" +
 func TestSignatureIsFoundInKeyExchange(t *testing.T) {
 	var k keyExchange
 	k.observe([]byte(exchange + "encrypted"))
-	if string(k.hostKey) != "K" || string(k.signature) != "S" || !k.over || k.unparsed != nil {
+	if string(k.hostKey) != "K" || string(k.signature) != "S" || !k.done || k.unparsed != nil {
 		t.Errorf("key exchange: got %+v, want it complete, with host key K and signature S", k)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// retryWaits are the waits between attempts to log in. An SSH server hangs up before it
+// retryDelays are the waits between attempts to log in. An SSH server hangs up before it
 // identifies itself if too many logins are in progress (MaxStartups in sshd_config(5)). Such
 // logins usually end soon, so it helps to wait and try again.
-var retryWaits = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
+var retryDelays = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 
 // HungUpHint is the hint to show when the server closed the connection on every attempt.
 const HungUpHint = "too many logins may be in progress (MaxStartups in the server's sshd_config), or the server refuses connections from the client's address; try again in a moment"
@@ -40,7 +40,7 @@ func SaysHungUp(message string) bool { return strings.Contains(message, hungUpPr
 // Retry calls try() up to five times, pausing between attempts. It retries only errors for which hungUp()
 // returns true, and passes each such error to again() before the next attempt.
 func Retry(ctx context.Context, try func() error, hungUp func(error) bool, again func(error)) error {
-	for _, wait := range retryWaits {
+	for _, wait := range retryDelays {
 		err := try()
 		if err == nil || !hungUp(err) || !sleepWithJitter(ctx, wait) {
 			return err

@@ -24,14 +24,14 @@ type Login struct {
 	// once, if the server accepts public keys at all.
 	Signers func() ([]ssh.Signer, error)
 
-	session []byte
-	keys    []ssh.Signer
-	loaded  bool
-	from    int // the index of the next key to offer
-	partial int // how many keys were accepted without completing the login
-	signed  int // the index of the last key that signed, or -1
-	refused int // the index of the key that failed to sign, or -1
-	refusal Refusal
+	session          []byte
+	keys             []ssh.Signer
+	loaded           bool
+	nextKey          int // the index of the next key to offer
+	partialSuccesses int // how many keys were accepted without completing the login
+	lastSigned       int // the index of the last key that signed, or -1
+	failedKey        int // the index of the key that failed to sign, or -1
+	refusal          Refusal
 }
 
 // Refusal describes how a server refused a login. The handshake error wraps it.
@@ -70,18 +70,18 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	}
 
 	l.refusal.Methods = c.AllowedMethods
-	if n := len(c.PartialSuccessMethods); n > l.partial {
-		l.partial = n
-		l.from = l.signed + 1 // the server accepted the key that just signed, but requires another key too
+	if n := len(c.PartialSuccessMethods); n > l.partialSuccesses {
+		l.partialSuccesses = n
+		l.nextKey = l.lastSigned + 1 // the server accepted the key that just signed, but requires another key too
 	} else if l.loaded {
-		l.from = len(l.keys)
-		if l.refused >= 0 {
-			l.from = l.refused + 1
+		l.nextKey = len(l.keys)
+		if l.failedKey >= 0 {
+			l.nextKey = l.failedKey + 1
 		}
 	}
 
-	l.signed, l.refused = -1, -1
-	l.refusal.Partial = l.partial > 0
+	l.lastSigned, l.failedKey = -1, -1
+	l.refusal.Partial = l.partialSuccesses > 0
 	if !slices.Contains(c.AllowedMethods, publicKey) {
 		return nil, &l.refusal
 	}
@@ -94,13 +94,13 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 		l.keys, l.loaded, l.refusal.Keys = keys, true, len(keys)
 	}
 
-	if l.from >= len(l.keys) {
+	if l.nextKey >= len(l.keys) {
 		return nil, &l.refusal
 	}
 
 	var rest []ssh.Signer
-	for i := l.from; i < len(l.keys); i++ {
-		rest = append(rest, &tracked{l.keys[i], l, i})
+	for i := l.nextKey; i < len(l.keys); i++ {
+		rest = append(rest, &trackedSigner{l.keys[i], l, i})
 	}
 
 	return ssh.PublicKeys(rest...), nil
@@ -111,21 +111,21 @@ func (l *Login) SessionID() []byte { return l.session }
 
 // Accepted returns the key or certificate that completed a successful login, or nil if the server asked for none.
 func (l *Login) Accepted() ssh.PublicKey {
-	if !l.loaded || l.signed < 0 {
+	if !l.loaded || l.lastSigned < 0 {
 		return nil
 	}
-	return l.keys[l.signed].PublicKey()
+	return l.keys[l.lastSigned].PublicKey()
 }
 
-// tracked wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
+// trackedSigner wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
 // does not list its algorithms, tracked offers only the SHA-2 algorithms.
-type tracked struct {
+type trackedSigner struct {
 	ssh.Signer
 	login *Login
 	index int
 }
 
-func (t *tracked) Algorithms() []string {
+func (t *trackedSigner) Algorithms() []string {
 	if able, ok := t.Signer.(ssh.MultiAlgorithmSigner); ok {
 		return able.Algorithms()
 	}
@@ -145,15 +145,15 @@ func (t *tracked) Algorithms() []string {
 	return []string{key.Type()}
 }
 
-func (t *tracked) SignWithAlgorithm(rand io.Reader, data []byte, algorithm string) (sig *ssh.Signature, err error) {
+func (t *trackedSigner) SignWithAlgorithm(rand io.Reader, data []byte, algorithm string) (sig *ssh.Signature, err error) {
 	if able, ok := t.Signer.(ssh.AlgorithmSigner); ok {
 		sig, err = able.SignWithAlgorithm(rand, data, algorithm)
 	} else {
 		sig, err = t.Sign(rand, data)
 	}
-	t.login.signed = t.index
+	t.login.lastSigned = t.index
 	if err != nil {
-		t.login.refused = t.index
+		t.login.failedKey = t.index
 		t.login.refusal.Unsigned = append(t.login.refusal.Unsigned, err)
 	}
 	return sig, err

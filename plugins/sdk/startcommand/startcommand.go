@@ -21,7 +21,7 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 		return r.StartArgv
 	}
 
-	h := &simulated{facts: f, latch: s.Latch}
+	h := &simulatedHost{facts: f, latch: s.Latch}
 	h.facts.Phase = sdk.PhaseChange
 	if f.UID != 0 {
 		h.facts.Privilege = sdk.PrivilegeSudo
@@ -31,51 +31,51 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	isPlainRootCommand := h.last.AsRoot && len(h.last.Stdin) == 0 && len(h.last.Argv) > 0
-	if err != nil || h.count != 1 || !isPlainRootCommand {
+	isPlainRootCommand := h.lastCommand.AsRoot && len(h.lastCommand.Stdin) == 0 && len(h.lastCommand.Argv) > 0
+	if err != nil || h.commandCount != 1 || !isPlainRootCommand {
 		return nil
 	}
 	if f.UID == 0 {
-		return h.last.Argv
+		return h.lastCommand.Argv
 	}
 
-	return sdk.WithSudo(h.last.Argv...)
+	return sdk.WithSudo(h.lastCommand.Argv...)
 }
 
-// simulated is a machine on which every command succeeds without output, and every file but the latch exists.
-type simulated struct {
+// simulatedHost is a machine on which every command succeeds without output, and every file but the latch exists.
+type simulatedHost struct {
 	facts sdk.Facts
 	latch string
 
-	mu    sync.Mutex
-	count int // of commands
-	last  sdk.Command
+	mu           sync.Mutex
+	commandCount int // of commands
+	lastCommand  sdk.Command
 }
 
-func (h *simulated) Facts(context.Context) (sdk.Facts, error) { return h.facts, nil }
+func (h *simulatedHost) Facts(context.Context) (sdk.Facts, error) { return h.facts, nil }
 
-func (h *simulated) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
+func (h *simulatedHost) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.count++
-	h.last = c
-	h.last.Argv = slices.Clone(c.Argv)
+	h.commandCount++
+	h.lastCommand = c
+	h.lastCommand.Argv = slices.Clone(c.Argv)
 	return sdk.Result{}, nil
 }
 
-func (h *simulated) Stat(_ context.Context, path string) (sdk.FileInfo, error) {
+func (h *simulatedHost) Stat(_ context.Context, path string) (sdk.FileInfo, error) {
 	if path == h.latch {
 		return sdk.FileInfo{}, fs.ErrNotExist
 	}
 	return sdk.FileInfo{Mode: 0o700}, nil
 }
 
-func (*simulated) Statfs(context.Context, string) (sdk.FSStat, error) {
+func (*simulatedHost) Statfs(context.Context, string) (sdk.FSStat, error) {
 	return sdk.FSStat{}, sdk.ErrDenied
 }
 
-func (*simulated) ReadFile(context.Context, string, int) ([]byte, bool, error) {
+func (*simulatedHost) ReadFile(context.Context, string, int) ([]byte, bool, error) {
 	return nil, false, sdk.ErrDenied
 }
 
-func (*simulated) Progress(context.Context, string) {}
+func (*simulatedHost) Progress(context.Context, string) {}

@@ -111,7 +111,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 
 // Render returns the property list.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
-	if err := check(s); err != nil {
+	if err := checkSpec(s); err != nil {
 		return sdk.Rendered{}, err
 	}
 
@@ -151,7 +151,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	return out, nil
 }
 
-func check(s sdk.Spec) error {
+func checkSpec(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
 	}
@@ -200,10 +200,10 @@ func launchctl(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) (sdk
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"launchctl"}, args...), AsRoot: s.Scope == sdk.ScopeSystem})
 }
 
-// loaded looks up the job in launchd. It returns the machine's facts, the domain in which the job is loaded, and
+// findLoadedJob looks up the job in launchd. It returns the machine's facts, the domain in which the job is loaded, and
 // the output of launchctl print. The domain is empty if the job is not loaded. If the job is loaded in two domains,
-// loaded returns the one in which it runs.
-func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, out string, err error) {
+// findLoadedJob returns the one in which it runs.
+func findLoadedJob(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, out string, err error) {
 	if f, err = h.Facts(ctx); err != nil {
 		return f, "", "", err
 	}
@@ -229,7 +229,7 @@ func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, o
 
 // Reload reloads the job if it is currently loaded, because launchd reads a property list only at load time.
 func (m Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	f, d, _, err := loaded(ctx, h, s)
+	f, d, _, err := findLoadedJob(ctx, h, s)
 	if err != nil || d == "" {
 		return err
 	}
@@ -242,14 +242,14 @@ func (m Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return bootstrap(ctx, h, f, s)
 }
 
-func complaint(what string, r sdk.Result) error {
+func launchctlError(what string, r sdk.Result) error {
 	return fmt.Errorf("launchctl %s failed with exit code %d: %s", what, r.Exit, strings.TrimSpace(string(r.Stderr)))
 }
 
 // Enable loads the job, which starts it, and makes launchd load it at boot or
 // login.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	f, d, _, err := loaded(ctx, h, s)
+	f, d, _, err := findLoadedJob(ctx, h, s)
 	if err != nil || d != "" {
 		return err
 	}
@@ -261,11 +261,11 @@ func (m Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := m.Enable(ctx, h, s); err != nil {
 		return err
 	}
-	return m.kick(ctx, h, s)
+	return m.kickstart(ctx, h, s)
 }
 
-func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string) error {
-	_, d, _, err := loaded(ctx, h, s)
+func (Manager) kickstart(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string) error {
+	_, d, _, err := findLoadedJob(ctx, h, s)
 	if err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string
 		return err
 	}
 	if r.Exit != 0 {
-		return complaint("kickstart", r)
+		return launchctlError("kickstart", r)
 	}
 
 	return nil
@@ -295,7 +295,7 @@ func (m Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := m.Enable(ctx, h, s); err != nil {
 		return err
 	}
-	return m.kick(ctx, h, s, "-k")
+	return m.kickstart(ctx, h, s, "-k")
 }
 
 // Disable unloads the job and prevents launchd from loading it again.
@@ -322,7 +322,7 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // results in StateUnknown.
 func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, error) {
 	st := sdk.Status{State: sdk.StateUnknown}
-	f, d, out, err := loaded(ctx, h, s)
+	f, d, out, err := findLoadedJob(ctx, h, s)
 	if err != nil {
 		return st, err
 	}

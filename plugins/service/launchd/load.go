@@ -39,7 +39,7 @@ func retryUntilStopTimeout(ctx context.Context, s sdk.Spec, try func() (again bo
 // can be loaded in both the "gui" and the "user" domain.
 func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return retryUntilStopTimeout(ctx, s, func() (bool, error) {
-		_, d, _, err := loaded(ctx, h, s)
+		_, d, _, err := findLoadedJob(ctx, h, s)
 		if err != nil || d == "" {
 			return false, err
 		}
@@ -54,7 +54,7 @@ func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 			return true, fmt.Errorf("launchd did not unload %s/%s", d, Label(s))
 		}
 
-		return r.Exit == exitIO, complaint("bootout", r)
+		return r.Exit == exitIO, launchctlError("bootout", r)
 	})
 }
 
@@ -70,11 +70,11 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 				return false, err
 			}
 
-			if _, at, _, err := loaded(ctx, h, s); err != nil || at != "" {
+			if _, at, _, err := findLoadedJob(ctx, h, s); err != nil || at != "" {
 				return false, err
 			}
 
-			if last = complaint("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
+			if last = launchctlError("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
 				// launchd is still busy with the job. Retry later, because trying the next domain now could load the
 				// job twice.
 				return true, last

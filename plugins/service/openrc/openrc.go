@@ -72,8 +72,8 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	}, nil
 }
 
-// asRoot runs a command, and returns an error unless it succeeds.
-func asRoot(ctx context.Context, h sdk.Host, argv ...string) error {
+// runAsRoot runs a command, and returns an error unless it succeeds.
+func runAsRoot(ctx context.Context, h sdk.Host, argv ...string) error {
 	r, err := h.Run(ctx, sdk.Command{Argv: argv, AsRoot: true})
 	if err == nil && r.Exit != 0 {
 		return fmt.Errorf("%s failed with exit code %d: %s", strings.Join(argv, " "), r.Exit, strings.TrimSpace(string(r.Stderr)))
@@ -86,7 +86,7 @@ func (Manager) Reload(context.Context, sdk.Host, sdk.Spec) error { return nil }
 
 // Enable adds the service to the default runlevel.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return asRoot(ctx, h, rcUpdate, "add", serviceName(s), runlevel)
+	return runAsRoot(ctx, h, rcUpdate, "add", serviceName(s), runlevel)
 }
 
 // Start starts the service. A failed service needs a restart, because OpenRC still considers it started.
@@ -98,17 +98,17 @@ func (m Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if st.State == sdk.StateFailed {
 		return m.Restart(ctx, h, s)
 	}
-	return asRoot(ctx, h, rcService, serviceName(s), "start")
+	return runAsRoot(ctx, h, rcService, serviceName(s), "start")
 }
 
 // Stop stops the supervisor and the agent.
 func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return asRoot(ctx, h, rcService, "--ifexists", serviceName(s), "stop")
+	return runAsRoot(ctx, h, rcService, "--ifexists", serviceName(s), "stop")
 }
 
 // Restart stops and starts the service.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return asRoot(ctx, h, rcService, serviceName(s), "restart")
+	return runAsRoot(ctx, h, rcService, serviceName(s), "restart")
 }
 
 // Disable stops the service and removes it from the runlevel.
@@ -116,19 +116,19 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := m.Stop(ctx, h, s); err != nil {
 		return err
 	}
-	enabled, err := atBoot(ctx, h, s)
+	enabled, err := startsAtBoot(ctx, h, s)
 	if err != nil || !enabled {
 		return err
 	}
-	return asRoot(ctx, h, rcUpdate, "del", serviceName(s), runlevel)
+	return runAsRoot(ctx, h, rcUpdate, "del", serviceName(s), runlevel)
 }
 
-func atBoot(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
+func startsAtBoot(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	return sdk.Exists(ctx, h, "/etc/runlevels/"+runlevel+"/"+serviceName(s))
 }
 
-// states maps the exit codes of "rc-service NAME status" to states.
-var states = map[int]sdk.State{
+// stateByExitCode maps the exit codes of "rc-service NAME status" to states.
+var stateByExitCode = map[int]sdk.State{
 	0:  sdk.StateRunning,
 	3:  sdk.StateStopped,
 	8:  sdk.StateStarting,
@@ -153,11 +153,11 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	}
 
 	st := sdk.Status{State: sdk.StateUnknown, Detail: strings.Trim(string(r.Stdout)+string(r.Stderr), " *\n")}
-	if state, known := states[r.Exit]; known {
+	if state, known := stateByExitCode[r.Exit]; known {
 		st.State = state
 	}
 
-	if st.AtBoot, err = atBoot(ctx, h, s); err != nil {
+	if st.AtBoot, err = startsAtBoot(ctx, h, s); err != nil {
 		return unknown, err
 	}
 	if st.State != sdk.StateRunning {
@@ -174,7 +174,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 		return st, nil
 	}
 
-	if st.PID, err = supervised(ctx, h, s); err != nil {
+	if st.PID, err = supervisedPID(ctx, h, s); err != nil {
 		return unknown, err
 	}
 	if st.PID == 0 { // the supervisor waits before the next start
@@ -184,8 +184,8 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	return st, nil
 }
 
-// supervised returns the ID of the process that the supervisor has started, or 0 if that process does not run.
-func supervised(ctx context.Context, h sdk.Host, s sdk.Spec) (int, error) {
+// supervisedPID returns the ID of the process that the supervisor has started, or 0 if that process does not run.
+func supervisedPID(ctx context.Context, h sdk.Host, s sdk.Spec) (int, error) {
 	text, _, err := h.ReadFile(ctx, stateDir+"/options/"+serviceName(s)+"/child_pid", 32)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil

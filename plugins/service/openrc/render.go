@@ -26,7 +26,7 @@ func runScriptPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s
 // Render returns two files. Root runs the init script, and the account runs the other script for each start of the
 // agent. Root therefore opens no file in a directory that the account controls.
 func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
-	if err := check(s); err != nil {
+	if err := checkSpec(s); err != nil {
 		return sdk.Rendered{}, err
 	}
 
@@ -46,7 +46,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}, nil
 }
 
-const notice = "# Written by fleet. Changes are lost with the next install."
+const generatedNotice = "# Written by fleet. Changes are lost with the next install."
 
 func initScript(s sdk.Spec) []byte {
 	runtimeDir := ":" // the agent creates a directory outside of /run itself
@@ -76,7 +76,7 @@ depend() {
 start_pre() {
 	%s
 }
-`, notice, quote(quote(runScriptPath(s))), s.User, max(1, s.StopTimeout/time.Second), runtimeDir)
+`, generatedNotice, quote(quote(runScriptPath(s))), s.User, max(1, s.StopTimeout/time.Second), runtimeDir)
 }
 
 func runScript(s sdk.Spec) []byte {
@@ -94,11 +94,11 @@ if [ -f "$log" ] && [ "$(wc -c <"$log")" -gt 1048576 ]; then mv -f "$log" "$log.
 exec </dev/null >>"$log" 2>&1
 /bin/sh %s starting
 exec %s
-`, notice, quote(s.Latch), quote(s.LogFile), quote(s.GuardFile()), strings.Join(words, " "))
+`, generatedNotice, quote(s.Latch), quote(s.LogFile), quote(s.GuardFile()), strings.Join(words, " "))
 }
 
-// check returns an error if the scripts cannot express the spec exactly.
-func check(s sdk.Spec) error {
+// checkSpec returns an error if the scripts cannot express the spec exactly.
+func checkSpec(s sdk.Spec) error {
 	if s.Scope != sdk.ScopeSystem {
 		return fmt.Errorf("%w: scope %q; the plugin supports only system scope", sdk.ErrUnsupported, s.Scope)
 	}

@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// mark returns the comment at the end of the @reboot line. The comment identifies the
+// cronLineTag returns the comment at the end of the @reboot line. The comment identifies the
 // installation, so that two installations of one account have separate lines.
-func mark(s sdk.Spec) string {
+func cronLineTag(s sdk.Spec) string {
 	sum := sha256.Sum256([]byte(s.DataDir + "\x00" + s.Name))
 	return " # fleet:" + hex.EncodeToString(sum[:8])
 }
@@ -29,16 +29,16 @@ func cronLine(s sdk.Spec) (string, error) {
 	if strings.ContainsAny(scriptPath(s), `%\`) {
 		return "", errors.New("a crontab cannot contain a path with % or a backslash")
 	}
-	return "@reboot /bin/sh " + quote(scriptPath(s)) + " start" + mark(s), nil
+	return "@reboot /bin/sh " + quote(scriptPath(s)) + " start" + cronLineTag(s), nil
 }
 
-// notePath returns the path of a marker file that records that the @reboot line is installed. The plugin relies
+// markerPath returns the path of a marker file that records that the @reboot line is installed. The plugin relies
 // on the marker when it cannot read the crontab.
-func notePath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
+func markerPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
 
-// keepNote creates the file at notePath if `has` is true, and removes it otherwise.
-func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
-	_, err := h.Stat(ctx, notePath(s))
+// setMarker creates the file at markerPath if `has` is true, and removes it otherwise.
+func setMarker(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
+	_, err := h.Stat(ctx, markerPath(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -51,30 +51,30 @@ func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 		body, does = `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "create"
 	}
 
-	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", notePath(s)}})
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", markerPath(s)}})
 	if err == nil && r.Exit != 0 {
-		err = fmt.Errorf("cannot %s %s: %s", does, notePath(s), describeFailure(r))
+		err = fmt.Errorf("cannot %s %s: %s", does, markerPath(s), describeFailure(r))
 	}
 
 	return err
 }
 
-// mayHaveLine reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
-// the marker file at notePath.
-func mayHaveLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
+// mayHaveCronLine reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
+// the marker file at markerPath.
+func mayHaveCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	lines, err := readCrontab(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
-		_, err = h.Stat(ctx, notePath(s))
+		_, err = h.Stat(ctx, markerPath(s))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil
 		}
 		return err == nil, err
 	}
-	return len(withoutOurs(lines, s)) < len(lines), err
+	return len(withoutOwnLine(lines, s)) < len(lines), err
 }
 
-func withoutOurs(lines []string, s sdk.Spec) []string {
-	return slices.DeleteFunc(slices.Clone(lines), func(l string) bool { return strings.HasSuffix(l, mark(s)) })
+func withoutOwnLine(lines []string, s sdk.Spec) []string {
+	return slices.DeleteFunc(slices.Clone(lines), func(l string) bool { return strings.HasSuffix(l, cronLineTag(s)) })
 }
 
 // readCrontab returns the lines of the account's crontab. ErrUnsupported means that the crontab program is
@@ -93,21 +93,21 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 		return nil, fmt.Errorf("%w: the crontab is larger than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
 	case r.Exit == 0:
 		return splitLines(string(r.Stdout)), nil
-	case len(r.Stdout) == 0 && saysNone(string(r.Stderr)):
+	case len(r.Stdout) == 0 && meansNoCrontab(string(r.Stderr)):
 		return nil, nil
 	}
 
 	return nil, fmt.Errorf("%w: crontab -l failed with %s", sdk.ErrUnsupported, describeFailure(r))
 }
 
-// saysNone reports whether an error message from "crontab -l" only means that the account has no crontab yet. It
+// meansNoCrontab reports whether an error message from "crontab -l" only means that the account has no crontab yet. It
 // returns false for the similar message about a missing spool directory, which means that crontab is broken.
-func saysNone(complaint string) bool {
+func meansNoCrontab(complaint string) bool {
 	c := strings.ToLower(complaint)
 	return strings.Contains(c, "no crontab for") || (strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs"))
 }
 
-// describeFailure() returns a one-line description of a failed crontab command.
+// describeFailure returns a one-line description of a failed crontab command.
 func describeFailure(r sdk.Result) string {
 	said := strings.Join(strings.Fields(string(r.Stderr)), " ")
 	if said == "" {
@@ -132,7 +132,7 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 		return err
 	}
 
-	others := withoutOurs(before, s)
+	others := withoutOwnLine(before, s)
 	after := others
 	if line != "" {
 		after = append(slices.Clone(others), line)
@@ -152,14 +152,14 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	switch {
 	case err != nil && !errors.Is(err, sdk.ErrUnsupported):
 		return err
-	case err == nil && holds(now, after) && (line != "" || len(withoutOurs(now, s)) == len(now)):
+	case err == nil && containsInOrder(now, after) && (line != "" || len(withoutOwnLine(now, s)) == len(now)):
 		return nil
 	}
 
 	if failed == "" {
 		failed = "crontab reported success but did not store the lines"
 	}
-	if err != nil || !holds(now, others) {
+	if err != nil || !containsInOrder(now, others) {
 		if again, err := writeCrontab(ctx, h, before); err != nil || again != "" {
 			return fmt.Errorf("an attempt to change the crontab damaged it (%s), and it cannot be restored (%s); its original lines were:\n%s",
 				failed, cmp.Or(again, fmt.Sprint(err)), strings.Join(before, "\n"))
@@ -169,9 +169,9 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	return fmt.Errorf("%w: the crontab cannot be written: %s", sdk.ErrUnsupported, failed)
 }
 
-// holds reports whether the crontab contains the wanted lines in the same order. Other lines between them are
+// containsInOrder reports whether the crontab contains the wanted lines in the same order. Other lines between them are
 // allowed, because some crontab programs add lines of their own.
-func holds(lines, want []string) bool {
+func containsInOrder(lines, want []string) bool {
 	for _, l := range lines {
 		if len(want) > 0 && l == want[0] {
 			want = want[1:]

@@ -29,7 +29,7 @@ import (
 )
 
 //go:embed supervise.sh
-var supervise string
+var supervisorScript string
 
 // Describe returns the plugin's description.
 func Describe(version string) sdk.Description {
@@ -83,7 +83,7 @@ func scriptPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Na
 
 // Render returns the shell script that supervises the agent.
 func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
-	if err := check(s); err != nil {
+	if err := checkSpec(s); err != nil {
 		return sdk.Rendered{}, err
 	}
 
@@ -105,7 +105,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 
 	line("\texec %s", strings.Join(words, " "))
 	line("}")
-	b.WriteString(supervise)
+	b.WriteString(supervisorScript)
 	local := func(verb string) []string { return []string{"/bin/sh", scriptPath(s), verb} }
 
 	r := sdk.Rendered{
@@ -125,7 +125,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	return r, nil
 }
 
-func check(s sdk.Spec) error {
+func checkSpec(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
 	}
@@ -168,9 +168,9 @@ func check(s sdk.Spec) error {
 // quote quotes one word for a POSIX shell.
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// script runs the supervising script with one argument, such as start.
-func script(ctx context.Context, h sdk.Host, s sdk.Spec, verb string) (sdk.Result, error) {
-	if err := check(s); err != nil {
+// runScript runs the supervising script with one argument, such as start.
+func runScript(ctx context.Context, h sdk.Host, s sdk.Spec, verb string) (sdk.Result, error) {
+	if err := checkSpec(s); err != nil {
 		return sdk.Result{}, err
 	}
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", scriptPath(s), verb}})
@@ -183,7 +183,7 @@ func script(ctx context.Context, h sdk.Host, s sdk.Spec, verb string) (sdk.Resul
 	return r, nil
 }
 
-func absent(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
+func isScriptMissing(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	_, err := h.Stat(ctx, scriptPath(s))
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
@@ -197,7 +197,7 @@ func (Manager) Reload(context.Context, sdk.Host, sdk.Spec) error { return nil }
 // Enable adds an @reboot line to the crontab. If that is impossible, Enable returns
 // ErrUnsupported with the reason, and the agent still works until the next reboot.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	if err := check(s); err != nil {
+	if err := checkSpec(s); err != nil {
 		return err
 	}
 	line, err := cronLine(s)
@@ -207,28 +207,28 @@ func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := editCrontab(ctx, h, s, line); err != nil {
 		return err
 	}
-	return keepNote(ctx, h, s, true)
+	return setMarker(ctx, h, s, true)
 }
 
 // Start starts the supervising script in the background. It then waits up to five seconds until
 // the script has started the agent.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	_, err := script(ctx, h, s, "start")
+	_, err := runScript(ctx, h, s, "start")
 	return err
 }
 
 // Stop stops the supervising script and the agent.
 func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	if gone, err := absent(ctx, h, s); err != nil || gone {
+	if gone, err := isScriptMissing(ctx, h, s); err != nil || gone {
 		return err
 	}
-	_, err := script(ctx, h, s, "stop")
+	_, err := runScript(ctx, h, s, "stop")
 	return err
 }
 
 // Restart stops and starts the agent.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	_, err := script(ctx, h, s, "restart")
+	_, err := runScript(ctx, h, s, "restart")
 	return err
 }
 
@@ -237,18 +237,18 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	err := editCrontab(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {
-		if has, readErr := mayHaveLine(ctx, h, s); readErr == nil && !has {
+		if has, readErr := mayHaveCronLine(ctx, h, s); readErr == nil && !has {
 			err = nil
 		}
 	}
 	if err == nil {
-		err = keepNote(ctx, h, s, false)
+		err = setMarker(ctx, h, s, false)
 	}
 	return errors.Join(err, m.Stop(ctx, h, s))
 }
 
-// hasLine reports whether the crontab contains the @reboot line.
-func hasLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
+// hasCronLine reports whether the crontab contains the @reboot line.
+func hasCronLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	lines, err := readCrontab(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
 		return false, nil
@@ -260,7 +260,7 @@ func hasLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 // Status runs the script with the argument "status" and checks the crontab.
 func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, error) {
 	st := sdk.Status{State: sdk.StateUnknown}
-	gone, err := absent(ctx, h, s)
+	gone, err := isScriptMissing(ctx, h, s)
 	if err != nil {
 		return st, err
 	}
@@ -270,13 +270,13 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 		return st, nil
 	}
 
-	r, err := script(ctx, h, s, "status")
+	r, err := runScript(ctx, h, s, "status")
 	if err != nil {
 		return st, err
 	}
 
 	st = parseStatus(string(r.Stdout))
-	if st.AtBoot, err = hasLine(ctx, h, s); err != nil {
+	if st.AtBoot, err = hasCronLine(ctx, h, s); err != nil {
 		st.AtBoot = false
 	}
 

@@ -50,7 +50,7 @@ const tasksMax = "90%"
 // Render returns the unit file, and in system scope its preset. It refuses a spec that a unit file cannot express
 // exactly.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
-	if err := check(s); err != nil {
+	if err := checkSpec(s); err != nil {
 		return sdk.Rendered{}, err
 	}
 
@@ -64,7 +64,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		line("After=network.target")
 	}
 
-	line("ConditionPathExists=!%s", specifiers(s.Latch))
+	line("ConditionPathExists=!%s", escapeSpecifiers(s.Latch))
 	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
 	// even start, so it has no way to prevent systemd from restarting it forever. The unit therefore starts only if
 	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these
@@ -73,7 +73,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		for _, kernel := range kernels {
 			line("ConditionArchitecture=|%s", kernel)
 		}
-		line("ConditionPathExists=|!%s", specifiers(s.SharedHomeFile()))
+		line("ConditionPathExists=|!%s", escapeSpecifiers(s.SharedHomeFile()))
 	}
 
 	line("StartLimitIntervalSec=0")
@@ -82,7 +82,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("Type=notify")
 	line("NotifyAccess=main")
 	if s.Scope == sdk.ScopeSystem && !envMayFork(f) {
-		line("ExecStart=%s", execStart(throughEnv(s.Argv)))
+		line("ExecStart=%s", execStart(wrapInEnv(s.Argv)))
 		line("SyslogIdentifier=%s", quote(path.Base(s.Argv[0])))
 	} else {
 		line("ExecStart=%s", execStart(s.Argv))
@@ -91,7 +91,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	// The "-" makes systemd ignore a guard that fails. Each ${…} is one argument, even if it is empty.
 	guard := []string{"/bin/sh", s.GuardFile()}
 	if s.Scope == sdk.ScopeSystem {
-		guard = throughEnv(guard)
+		guard = wrapInEnv(guard)
 	}
 
 	line("ExecStartPre=-%s starting", execStart(guard))
@@ -131,23 +131,23 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 
 	// In system scope, only root can control the unit, so other accounts get only a start through sudo.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
-		out.StartArgv, out.StopArgv, out.RestartArgv = local(s, "start"), local(s, "stop"), local(s, "restart")
+		out.StartArgv, out.StopArgv, out.RestartArgv = localSystemctl(s, "start"), localSystemctl(s, "stop"), localSystemctl(s, "restart")
 	} else {
-		out.StartArgv = sdk.WithSudo(local(s, "start")...)
+		out.StartArgv = sdk.WithSudo(localSystemctl(s, "start")...)
 	}
 
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}
 	if s.Scope == sdk.ScopeSystem {
-		out.Files = append(out.Files, preset(out.Unit))
+		out.Files = append(out.Files, presetFile(out.Unit))
 	}
 
 	return out, nil
 }
 
-// preset keeps a unit enabled where the distribution has "disable *", which Fedora applies at each boot that finds no
+// presetFile keeps a unit enabled where the distribution has "disable *", which Fedora applies at each boot that finds no
 // machine ID. See systemd.preset(5).
-func preset(unit string) sdk.File {
+func presetFile(unit string) sdk.File {
 	return sdk.File{Path: "/etc/systemd/system-preset/00-" + strings.TrimSuffix(unit, ".service") + ".preset", Mode: 0o644, Owner: "root",
 		Content: []byte("enable " + unit + "\n")}
 }
@@ -158,11 +158,11 @@ func unitUser(f sdk.Facts, s sdk.Spec) string {
 	if s.User == f.User && (strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")) {
 		return fmt.Sprint(f.UID)
 	}
-	return specifiers(s.User)
+	return escapeSpecifiers(s.User)
 }
 
-// local returns a systemctl command that the account can run on the machine.
-func local(s sdk.Spec, verb string) []string {
+// localSystemctl returns a systemctl command that the account can run on the machine.
+func localSystemctl(s sdk.Spec, verb string) []string {
 	if s.Scope == sdk.ScopeUser {
 		return []string{"systemctl", "--user", verb, unitName(s)}
 	}
@@ -171,7 +171,7 @@ func local(s sdk.Spec, verb string) []string {
 
 func description(s sdk.Spec) string {
 	if s.Scope == sdk.ScopeSystem {
-		return " of " + specifiers(s.User)
+		return " of " + escapeSpecifiers(s.User)
 	}
 	return ""
 }
@@ -183,8 +183,8 @@ func wholeSeconds(d time.Duration, otherwise int) int {
 	return int((d + time.Second - 1) / time.Second)
 }
 
-// check returns an error if a unit file cannot express the spec exactly.
-func check(s sdk.Spec) error {
+// checkSpec returns an error if a unit file cannot express the spec exactly.
+func checkSpec(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
 	}
@@ -213,7 +213,7 @@ func check(s sdk.Spec) error {
 	}
 
 	for _, v := range append([]string{s.Latch, s.RuntimeDir}, s.Argv...) {
-		if !expressible(v) {
+		if !isExpressible(v) {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
@@ -233,36 +233,36 @@ func check(s sdk.Spec) error {
 // checkUser refuses account names that could be mistaken for a path or an option.
 func checkUser(u string) error {
 	likePath := u == "." || u == ".." || strings.Contains(u, "/")
-	malformed := u == "" || len(u) > 255 || u != strings.TrimSpace(u) || !expressible(u)
+	malformed := u == "" || len(u) > 255 || u != strings.TrimSpace(u) || !isExpressible(u)
 	if likePath || strings.HasPrefix(u, "-") || malformed {
 		return fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, u)
 	}
 	return nil
 }
 
-func expressible(s string) bool {
+func isExpressible(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
 		control := r < 0x20 || (r >= 0x7f && r < 0xa0)
 		return control || r == '\u2028' || r == '\u2029'
 	})
 }
 
-// specifiers escapes % in a value that is not quoted.
-func specifiers(s string) string { return strings.ReplaceAll(s, "%", "%%") }
+// escapeSpecifiers escapes % in a value that is not quoted.
+func escapeSpecifiers(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 
 // quote quotes one word as systemd.syntax(7) describes, and escapes %.
 func quote(s string) string {
 	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return !strings.ContainsRune(alphanumerics+"/._-+:,@%", r)
 	}) {
-		return specifiers(s)
+		return escapeSpecifiers(s)
 	}
 	r := strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`)
 	return `"` + r.Replace(s) + `"`
 }
 
-// argument quotes an argument of ExecStart, where $ is special too.
-func argument(s string) string {
+// quoteArgument quotes an argument of ExecStart, where $ is special too.
+func quoteArgument(s string) string {
 	return strings.ReplaceAll(quote(s), "$", "$$")
 }
 
@@ -272,22 +272,22 @@ func argument(s string) string {
 func execStart(argv []string) string {
 	words := make([]string, 0, len(argv)+3)
 	if strings.ContainsAny(argv[0], `"'$\`) {
-		words = append(words, "/bin/sh", "-c", `"exec \"$$0\" \"$$@\""`, argument(argv[0]))
+		words = append(words, "/bin/sh", "-c", `"exec \"$$0\" \"$$@\""`, quoteArgument(argv[0]))
 	} else {
 		words = append(words, quote(argv[0]))
 	}
 	for _, a := range argv[1:] {
-		words = append(words, argument(a))
+		words = append(words, quoteArgument(a))
 	}
 	return strings.Join(words, " ")
 }
 
-// throughEnv wraps argv in env(1), which executes the program without forking.
+// wrapInEnv wraps argv in env(1), which executes the program without forking.
 //
 // SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env (bin_t), which
 // then runs as unconfined_service_t and can execute any file: see unconfined_server_domtrans in Fedora's
 // selinux-policy. Changing the label on the agent's programs would work only until the disk is relabeled.
-func throughEnv(argv []string) []string {
+func wrapInEnv(argv []string) []string {
 	if strings.Contains(argv[0], "=") { // env would parse the path as a variable assignment
 		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)
 	}

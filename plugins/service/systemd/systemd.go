@@ -54,9 +54,9 @@ func Describe(version string) sdk.Description {
 // Manager implements sdk.ServiceManager. Its zero value is ready to use.
 type Manager struct{}
 
-// oldest is the minimum supported systemd version, which RHEL 8 ships. The unit file itself needs at least
+// minVersion is the minimum supported systemd version, which RHEL 8 ships. The unit file itself needs at least
 // version 235, for RuntimeDirectoryPreserve.
-const oldest = 239
+const minVersion = 239
 
 // Detect checks that process 1 is systemd, and whether the account's user manager works.
 func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
@@ -77,10 +77,10 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		return sdk.Detection{}, err
 	}
 
-	v := version(string(r.Stdout))
+	v := parseVersion(string(r.Stdout))
 	d.Version = strconv.Itoa(v)
-	if v < oldest {
-		return sdk.Detection{Version: d.Version, Reason: fmt.Sprintf("systemd %d is too old (version %d or newer is required)", v, oldest)}, nil
+	if v < minVersion {
+		return sdk.Detection{Version: d.Version, Reason: fmt.Sprintf("systemd %d is too old (version %d or newer is required)", v, minVersion)}, nil
 	}
 	if f.Privilege == sdk.PrivilegeRoot || f.Privilege == sdk.PrivilegeSudo {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
@@ -98,7 +98,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		d.Scopes = append(d.Scopes, sdk.ScopeUser)
 		d.Reason = "systemd " + d.Version + ", user manager " + word
 	default:
-		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + tailOf(user)
+		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + stderrTail(user)
 	}
 
 	if len(d.Scopes) > 0 {
@@ -108,7 +108,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	return d, nil
 }
 
-func version(out string) int {
+func parseVersion(out string) int {
 	fields := strings.Fields(out)
 	if len(fields) < 2 || fields[0] != "systemd" {
 		return 0
@@ -135,9 +135,9 @@ func systemctl(ctx context.Context, h sdk.Host, f sdk.Facts, scope sdk.Scope, ar
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"systemctl"}, args...)})
 }
 
-// change runs a systemctl command that modifies the service. In system scope, the command runs as root. Options must
+// systemctlChange runs a systemctl command that modifies the service. In system scope, the command runs as root. Options must
 // precede the verb, because systemctl stops parsing options there if the account's environment sets POSIXLY_CORRECT.
-func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
+func systemctlChange(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return err
@@ -155,15 +155,15 @@ func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	}
 
 	if r.Exit != 0 {
-		return fmt.Errorf("systemctl %s failed with exit code %d%s", strings.Join(args, " "), r.Exit, tailOf(r))
+		return fmt.Errorf("systemctl %s failed with exit code %d%s", strings.Join(args, " "), r.Exit, stderrTail(r))
 	}
 
 	return nil
 }
 
-// tailOf returns ": " and the last line of a program's standard error, or "" if there is
+// stderrTail returns ": " and the last line of a program's standard error, or "" if there is
 // none.
-func tailOf(r sdk.Result) string {
+func stderrTail(r sdk.Result) string {
 	out := strings.TrimSpace(string(r.Stderr))
 	if out == "" {
 		return ""
@@ -174,18 +174,18 @@ func tailOf(r sdk.Result) string {
 
 // Reload makes systemd read the unit files.
 func (Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "daemon-reload")
+	return systemctlChange(ctx, h, s, "daemon-reload")
 }
 
 // Enable makes the unit start at boot or, in user scope, with the user manager. The caller has
 // already called Reload, so systemd does not need to read the units again.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "--no-reload", "enable", unitName(s))
+	return systemctlChange(ctx, h, s, "--no-reload", "enable", unitName(s))
 }
 
 // Start starts the unit. It needs no "systemctl reset-failed" first, because the unit has no start rate limit.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "start", unitName(s))
+	return systemctlChange(ctx, h, s, "start", unitName(s))
 }
 
 // Stop stops the agent but not its sessions, because the unit has KillMode=process.
@@ -194,12 +194,12 @@ func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err == nil && st.State == sdk.StateAbsent {
 		return nil
 	}
-	return change(ctx, h, s, "stop", unitName(s))
+	return systemctlChange(ctx, h, s, "stop", unitName(s))
 }
 
 // Restart restarts the unit.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "restart", unitName(s))
+	return systemctlChange(ctx, h, s, "restart", unitName(s))
 }
 
 // Disable stops the unit and keeps it from starting at boot.
@@ -211,7 +211,7 @@ func (Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if st.State == sdk.StateAbsent {
 		return nil
 	}
-	return change(ctx, h, s, "--now", "disable", unitName(s))
+	return systemctlChange(ctx, h, s, "--now", "disable", unitName(s))
 }
 
 // Status reads the properties of the unit.
@@ -234,7 +234,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	}
 
 	if r.Exit != 0 {
-		unknown.Detail = fmt.Sprintf("systemctl show failed with exit code %d%s", r.Exit, tailOf(r))
+		unknown.Detail = fmt.Sprintf("systemctl show failed with exit code %d%s", r.Exit, stderrTail(r))
 		return unknown, nil
 	}
 
@@ -321,7 +321,7 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 		return nil, err
 	}
 	if r.Exit != 0 {
-		return nil, fmt.Errorf("journalctl failed with exit code %d%s", r.Exit, tailOf(r))
+		return nil, fmt.Errorf("journalctl failed with exit code %d%s", r.Exit, stderrTail(r))
 	}
 
 	return r.Stdout, nil

@@ -287,7 +287,7 @@ func TestParseVersion(t *testing.T) {
 	for out, want := range map[string]int{
 		"systemd 252 (252.39-1~deb12u2)\n+PAM": 252, "systemd 257~rc2": 257, "systemd v260-1": 0, "": 0, "systemd": 0, "busybox 1": 0,
 	} {
-		if got := version(out); got != want {
+		if got := parseVersion(out); got != want {
 			t.Errorf("%q: %d, want %d", out, got, want)
 		}
 	}

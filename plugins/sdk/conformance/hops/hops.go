@@ -31,17 +31,17 @@ const user = "conformance"
 // called.
 type Host struct {
 	sdk.NoTransportHost
-	dir   string
-	ring  agent.Agent
-	list  []*hop
-	agent net.Listener
-	wg    sync.WaitGroup
+	dir           string
+	keyring       agent.Agent
+	hops          []*hop
+	agentListener net.Listener
+	wg            sync.WaitGroup
 
-	mu      sync.Mutex
-	refused string
-	said    []byte
-	lost    string
-	changed chan struct{} // closed and replaced each time the transport reports output or a lost connection
+	mu         sync.Mutex
+	refusedHop string
+	output     []byte
+	lostHop    string
+	changed    chan struct{} // closed and replaced each time the transport reports output or a lost connection
 }
 
 // hop is one jump host.
@@ -59,7 +59,7 @@ type hop struct {
 
 // New starts n jump hosts.
 func New(n int) (_ *Host, err error) {
-	h := &Host{ring: agent.NewKeyring(), changed: make(chan struct{})}
+	h := &Host{keyring: agent.NewKeyring(), changed: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			h.Close()
@@ -81,20 +81,20 @@ func New(n int) (_ *Host, err error) {
 		return nil, err
 	}
 
-	if err := h.ring.Add(agent.AddedKey{PrivateKey: key}); err != nil {
+	if err := h.keyring.Add(agent.AddedKey{PrivateKey: key}); err != nil {
 		return nil, err
 	}
-	if h.agent, err = net.Listen("unix", filepath.Join(h.dir, "agent")); err != nil {
+	if h.agentListener, err = net.Listen("unix", filepath.Join(h.dir, "agent")); err != nil {
 		return nil, err
 	}
 
-	h.wg.Go(h.sign)
+	h.wg.Go(h.serveAgent)
 	for i := range n {
-		one, err := start(fmt.Sprintf("hop-%d", i+1), signer.PublicKey())
+		one, err := startHop(fmt.Sprintf("hop-%d", i+1), signer.PublicKey())
 		if err != nil {
 			return nil, err
 		}
-		h.list = append(h.list, one)
+		h.hops = append(h.hops, one)
 		h.wg.Go(func() { one.accept(&h.wg) })
 	}
 
@@ -103,11 +103,11 @@ func New(n int) (_ *Host, err error) {
 
 // Close stops the jump hosts and closes every connection through them.
 func (h *Host) Close() error {
-	for _, one := range h.list {
+	for _, one := range h.hops {
 		one.close()
 	}
-	if h.agent != nil {
-		h.agent.Close()
+	if h.agentListener != nil {
+		h.agentListener.Close()
 	}
 	h.wg.Wait()
 	return os.Remove(h.dir) // closing the listener has removed its socket
@@ -116,7 +116,7 @@ func (h *Host) Close() error {
 // Hops returns the jump hosts, starting with the one to connect to first.
 func (h *Host) Hops() []sdk.Hop {
 	var out []sdk.Hop
-	for _, one := range h.list {
+	for _, one := range h.hops {
 		out = append(out, sdk.Hop{ID: one.id, Host: "127.0.0.1", Port: one.l.Addr().(*net.TCPAddr).Port, User: user})
 	}
 	return out
@@ -126,7 +126,7 @@ func (h *Host) Hops() []sdk.Hop {
 func (h *Host) Refuse(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refused = id
+	h.refusedHop = id
 }
 
 // Logins returns how many login attempts a jump host has received.
@@ -143,19 +143,19 @@ func (h *Host) Logins(id string) int {
 // Drop closes every connection to and from the given jump host.
 func (h *Host) Drop(id string) {
 	if one := h.find(id); one != nil {
-		one.drop()
+		one.closeConns()
 	}
 }
 
 // LostAt waits until the transport reports a lost connection, and returns the ID of
 // the jump host.
 func (h *Host) LostAt(ctx context.Context) string {
-	return h.await(ctx, func() (string, bool) { return h.lost, h.lost != "" })
+	return h.await(ctx, func() (string, bool) { return h.lostHop, h.lostHop != "" })
 }
 
 // Heard waits until the transport reports output from a ProxyCommand, and returns all output so far.
 func (h *Host) Heard(ctx context.Context) string {
-	return h.await(ctx, func() (string, bool) { return string(h.said), len(h.said) > 0 })
+	return h.await(ctx, func() (string, bool) { return string(h.output), len(h.output) > 0 })
 }
 
 func (h *Host) await(ctx context.Context, get func() (string, bool)) string {
@@ -177,7 +177,7 @@ func (h *Host) await(ctx context.Context, get func() (string, bool)) string {
 	}
 }
 
-func (h *Host) change(f func()) {
+func (h *Host) updateAndNotify(f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f()
@@ -186,7 +186,7 @@ func (h *Host) change(f func()) {
 }
 
 func (h *Host) find(id string) *hop {
-	for _, one := range h.list {
+	for _, one := range h.hops {
 		if one.id == id {
 			return one
 		}
@@ -210,7 +210,7 @@ func (h *Host) VerifyHostKey(_ context.Context, id string, key []byte, _ string)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if id == h.refused || string(key) != string(one.key.Marshal()) {
+	if id == h.refusedHop || string(key) != string(one.key.Marshal()) {
 		return fmt.Errorf("%w: the host key of %s is not confirmed", sdk.ErrDenied, id)
 	}
 	return nil
@@ -221,38 +221,38 @@ func (h *Host) AgentSocket(_ context.Context, id string) (string, error) {
 	if h.find(id) == nil {
 		return "", fmt.Errorf("%w: no hop %q", sdk.ErrInvalid, id)
 	}
-	return h.agent.Addr().String(), nil
+	return h.agentListener.Addr().String(), nil
 }
 
-// maxSaid is how many bytes of ProxyCommand output a Host keeps.
-const maxSaid = 64 << 10
+// maxOutput is how many bytes of ProxyCommand output a Host keeps.
+const maxOutput = 64 << 10
 
 // Output records the output of a ProxyCommand.
 func (h *Host) Output(_ context.Context, data []byte) {
-	h.change(func() { h.said = append(h.said, data[:min(len(data), maxSaid-len(h.said))]...) })
+	h.updateAndNotify(func() { h.output = append(h.output, data[:min(len(data), maxOutput-len(h.output))]...) })
 }
 
 // Lost records the ID of the jump host whose connection was lost.
 func (h *Host) Lost(_ context.Context, id, _ string) {
-	h.change(func() { h.lost = id })
+	h.updateAndNotify(func() { h.lostHop = id })
 }
 
-// sign serves the ssh-agent until its listener closes.
-func (h *Host) sign() {
+// serveAgent serves the ssh-agent until its listener closes.
+func (h *Host) serveAgent() {
 	for {
-		c, err := h.agent.Accept()
+		c, err := h.agentListener.Accept()
 		if err != nil {
 			return
 		}
 		h.wg.Go(func() { // this goroutine ends when the client disconnects or the deadline has passed
 			defer c.Close()
 			_ = c.SetDeadline(time.Now().Add(time.Minute))
-			_ = agent.ServeAgent(h.ring, c)
+			_ = agent.ServeAgent(h.keyring, c)
 		})
 	}
 }
 
-func start(id string, who ssh.PublicKey) (*hop, error) {
+func startHop(id string, who ssh.PublicKey) (*hop, error) {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, err
@@ -284,10 +284,10 @@ func (o *hop) close() {
 	o.mu.Lock()
 	o.closed = true
 	o.mu.Unlock()
-	o.drop()
+	o.closeConns()
 }
 
-func (o *hop) drop() {
+func (o *hop) closeConns() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for c := range o.conns {
@@ -295,8 +295,8 @@ func (o *hop) drop() {
 	}
 }
 
-// keep records a connection, so that Close and Drop can close it.
-func (o *hop) keep(c net.Conn) bool {
+// trackConn records a connection, so that Close and Drop can close it.
+func (o *hop) trackConn(c net.Conn) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
@@ -307,7 +307,7 @@ func (o *hop) keep(c net.Conn) bool {
 	return true
 }
 
-func (o *hop) forget(c net.Conn) {
+func (o *hop) untrackConn(c net.Conn) {
 	c.Close()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -321,9 +321,9 @@ func (o *hop) accept(wg *sync.WaitGroup) {
 		if err != nil {
 			return
 		}
-		if o.keep(c) {
+		if o.trackConn(c) {
 			wg.Go(func() {
-				defer o.forget(c)
+				defer o.untrackConn(c)
 				o.serve(c)
 			})
 		}
@@ -364,11 +364,11 @@ func (o *hop) serve(c net.Conn) {
 				return
 			}
 
-			if !o.keep(far) {
+			if !o.trackConn(far) {
 				_ = ch.Reject(ssh.ConnectionFailed, "the server is shutting down")
 				return
 			}
-			defer o.forget(far)
+			defer o.untrackConn(far)
 
 			near, requests, err := ch.Accept()
 			if err != nil {
