@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // Count is the number of records of one kind in the source store and in the target store.
@@ -23,22 +23,22 @@ type Count struct {
 
 // inventory counts and hashes the records of a dump, and verifies its audit chain.
 type inventory struct {
-	counts      map[ledger.Table]int64
-	hashByTable map[ledger.Table]hash.Hash
+	counts      map[kvstore.Table]int64
+	hashByTable map[kvstore.Table]hash.Hash
 	head        wire.AuditHead
 }
 
-var tables = append([]ledger.Table{ledger.Machines, ledger.Audit, ledger.Requests, ledger.Facts}, ledger.Tables...)
+var tables = append([]kvstore.Table{kvstore.Machines, kvstore.Audit, kvstore.Requests, kvstore.Facts}, kvstore.Tables...)
 
 // observe resets the inventory and wraps d, so that each dumped record is added to the inventory.
-func (v *inventory) observe(d ledger.Dump) ledger.Dump {
-	*v = inventory{map[ledger.Table]int64{}, map[ledger.Table]hash.Hash{}, audit.Genesis}
+func (v *inventory) observe(d kvstore.Dump) kvstore.Dump {
+	*v = inventory{map[kvstore.Table]int64{}, map[kvstore.Table]hash.Hash{}, audit.Genesis}
 	for _, table := range tables {
 		v.hashByTable[table] = sha256.New()
 	}
 
-	return func(ctx context.Context, f func(ledger.Item) error) error {
-		return d(ctx, func(item ledger.Item) error {
+	return func(ctx context.Context, f func(kvstore.Item) error) error {
+		return d(ctx, func(item kvstore.Item) error {
 			if err := v.add(item); err != nil {
 				return fault.New(fault.Failure, "inconsistent", "the store is inconsistent: %w", err).WithHint("run planed check; the store was not migrated")
 			}
@@ -47,14 +47,14 @@ func (v *inventory) observe(d ledger.Dump) ledger.Dump {
 	}
 }
 
-func (v *inventory) add(item ledger.Item) error {
+func (v *inventory) add(item kvstore.Item) error {
 	v.counts[item.Table]++
 	fmt.Fprintf(v.hashByTable[item.Table], "%d %d %d %s%s", item.LastCheckIn, len(item.Key), len(item.Value), item.Key, item.Value)
 	switch {
-	case item.Table == ledger.Facts && string(item.Key) == ledger.FactPruned:
+	case item.Table == kvstore.Facts && string(item.Key) == kvstore.FactPruned:
 		return json.Unmarshal(item.Value, &v.head)
-	case item.Table == ledger.Audit:
-		e, err := ledger.DecodeEntry(item.Value)
+	case item.Table == kvstore.Audit:
+		e, err := kvstore.DecodeEntry(item.Value)
 		if err == nil {
 			v.head, err = audit.VerifyNext(v.head, e)
 		}
@@ -65,9 +65,9 @@ func (v *inventory) add(item ledger.Item) error {
 }
 
 // compare checks that the target store contains exactly the records that were read from the source.
-func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) error {
+func (v *inventory) compare(ctx context.Context, target kvstore.Dump, r *Report) error {
 	var got inventory
-	if err := got.observe(target)(ctx, func(ledger.Item) error { return nil }); err != nil {
+	if err := got.observe(target)(ctx, func(kvstore.Item) error { return nil }); err != nil {
 		return err
 	}
 

@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // This file writes a history directly into the stores of a stopped server. It multiplies what the first version has left there,
@@ -181,17 +181,17 @@ func (a *agedTeam) addOrders(days, machines int) {
 }
 
 func (h *planeHistory) readPatterns(tx *bbolt.Tx) error {
-	last := func(table ledger.Table) fields {
+	last := func(table kvstore.Table) fields {
 		_, record := tx.Bucket([]byte(table)).Cursor().Last()
 		return h.fieldsOf(record)
 	}
 
-	h.batch = last(ledger.Batches)
-	h.order = last(ledger.Orders)
-	h.terms = last(ledger.OrderExtras)
+	h.batch = last(kvstore.Batches)
+	h.order = last(kvstore.Orders)
+	h.terms = last(kvstore.OrderExtras)
 
-	return tx.Bucket([]byte(ledger.Audit)).ForEach(func(_, record []byte) error {
-		e, err := ledger.DecodeEntry(record)
+	return tx.Bucket([]byte(kvstore.Audit)).ForEach(func(_, record []byte) error {
+		e, err := kvstore.DecodeEntry(record)
 		h.head = audit.Head(e)
 		if e.Detail["order"] == h.order.text("id") && e.Subject == "machine:"+h.order.text("machine") {
 			h.events = append(h.events, audit.Event{Actor: e.Actor, Action: e.Action, Detail: e.Detail})
@@ -200,14 +200,14 @@ func (h *planeHistory) readPatterns(tx *bbolt.Tx) error {
 	})
 }
 
-func (h *planeHistory) put(table ledger.Table, key, value []byte) {
+func (h *planeHistory) put(table kvstore.Table, key, value []byte) {
 	if err := h.tx.Bucket([]byte(table)).Put(key, value); err != nil {
 		h.Fatal(err)
 	}
 }
 
 func (h *planeHistory) addEvents(id string) {
-	h.tx.Bucket([]byte(ledger.Audit)).FillPercent = 1 // as the store does
+	h.tx.Bucket([]byte(kvstore.Audit)).FillPercent = 1 // as the store does
 	for _, e := range h.events {
 		for _, m := range h.machines {
 			e.At = time.Now()
@@ -215,18 +215,18 @@ func (h *planeHistory) addEvents(id string) {
 			e.Detail["order"] = id
 			entry := audit.NextEntry(h.head, e)
 			h.head = audit.Head(entry)
-			h.put(ledger.Audit, ledger.SeqKey(entry.Seq), ledger.EncodeEntry(entry))
+			h.put(kvstore.Audit, kvstore.SeqKey(entry.Seq), kvstore.EncodeEntry(entry))
 		}
 	}
 }
 
 func (h *planeHistory) addBatch(id string) {
-	orders := h.tx.Bucket([]byte(ledger.Orders))
+	orders := h.tx.Bucket([]byte(kvstore.Orders))
 	first := orders.Sequence() + 1
 	h.batch.setText("id", id)
 	h.batch.setNumber("machines", int64(len(h.machines)))
-	h.put(ledger.Batches, ledger.SeqKey(first), h.batch.encode())
-	h.put(ledger.BatchIDs, []byte(id+"/"+h.batch.text("submitter")), ledger.SeqKey(first))
+	h.put(kvstore.Batches, kvstore.SeqKey(first), h.batch.encode())
+	h.put(kvstore.BatchIDs, []byte(id+"/"+h.batch.text("submitter")), kvstore.SeqKey(first))
 	h.order.setText("id", id)
 	h.terms.setText("batch", id)
 	h.terms.setNumber("batch_number", int64(first))
@@ -234,14 +234,14 @@ func (h *planeHistory) addBatch(id string) {
 	for _, m := range h.machines {
 		number, err := orders.NextSequence()
 		h.check(err)
-		key := ledger.SeqKey(number)
+		key := kvstore.SeqKey(number)
 		h.order.setText("machine", m.id)
 		h.order.setText("content", secret.New("").Digest().Hex())
 		h.terms.setText("machine", m.id)
 		h.terms["proof"] = h.prove(m, id)
-		h.put(ledger.Orders, key, h.order.encode())
-		h.put(ledger.OrderExtras, key, h.terms.encode())
-		h.put(ledger.OrderIDs, []byte(m.id+id), key)
-		h.put(ledger.BatchOrders, append(ledger.SeqKey(first), m.id...), key)
+		h.put(kvstore.Orders, key, h.order.encode())
+		h.put(kvstore.OrderExtras, key, h.terms.encode())
+		h.put(kvstore.OrderIDs, []byte(m.id+id), key)
+		h.put(kvstore.BatchOrders, append(kvstore.SeqKey(first), m.id...), key)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // auditScanLimit is how many entries Audit reads in one transaction. The limit keeps transactions short, because
@@ -45,7 +45,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 	err = s.db.View(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketAudit).Cursor()
 		read := 0
-		for k, v := c.Seek(ledger.SeqKey(from)); k != nil; k, v = c.Next() {
+		for k, v := c.Seek(kvstore.SeqKey(from)); k != nil; k, v = c.Next() {
 			seq := binary.BigEndian.Uint64(k)
 			if seq > a.Head.Seq {
 				return nil
@@ -61,7 +61,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				continue
 			}
 
-			e, err := ledger.DecodeEntry(v)
+			e, err := kvstore.DecodeEntry(v)
 			if err != nil {
 				return err
 			}

@@ -7,32 +7,32 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// backend implements ledger.Backend.
+// backend implements kvstore.Backend.
 type backend struct{ *Store }
 
-func (b backend) View(_ context.Context, f func(ledger.Reader) error) error {
+func (b backend) View(_ context.Context, f func(kvstore.Reader) error) error {
 	return b.db.View(func(t *bbolt.Tx) error { return f(b.reader(t)) })
 }
 
-func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) error {
+func (b backend) ViewMachine(ctx context.Context, f func(kvstore.Reader) error) error {
 	return b.View(ctx, f)
 }
 
-func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
+func (b backend) Update(ctx context.Context, f func(kvstore.Tx) error) error {
 	return b.submitAndWait(ctx, func(t *tx) error { return f(t) })
 }
 
-func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
+func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) error {
 	return b.Update(ctx, f)
 }
 
-func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.LazyWrite) error {
+func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*kvstore.Hot) kvstore.LazyWrite) error {
 	// Allocate the placeholder for an unknown machine on every call, so that the call takes the same time whether or
 	// not the machine exists (R24).
-	nobody := new(ledger.Hot)
+	nobody := new(kvstore.Hot)
 	sh, h := b.lockHotRow(id)
 	defer sh.mu.Unlock()
 	if h == nil {
@@ -43,18 +43,18 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*l
 	return nil
 }
 
-func (s *Store) reader(t *bbolt.Tx) ledger.Reader { return &tx{Tx: t, s: s} }
+func (s *Store) reader(t *bbolt.Tx) kvstore.Reader { return &tx{Tx: t, s: s} }
 
 // appendTableNames appends the names of kvstore's tables to a list of bucket names.
 func appendTableNames(names ...[]byte) [][]byte {
-	for _, table := range ledger.Tables {
+	for _, table := range kvstore.Tables {
 		names = append(names, []byte(table))
 	}
 	return names
 }
 
 // Get treats a missing bucket as empty, and so does Scan. An older file on a read-only disk lacks the newer buckets.
-func (t *tx) Get(table ledger.Table, k []byte) []byte {
+func (t *tx) Get(table kvstore.Table, k []byte) []byte {
 	if b := t.Bucket([]byte(table)); b != nil {
 		return b.Get(k)
 	}
@@ -62,19 +62,19 @@ func (t *tx) Get(table ledger.Table, k []byte) []byte {
 }
 
 // The file is mapped into memory, so there is nothing to prefetch.
-func (*tx) PrefetchKeys(ledger.Table, [][]byte)     {}
-func (*tx) PrefetchPrefixes(ledger.Table, [][]byte) {}
-func (*tx) PrefetchRenewals([]uint64)               {}
+func (*tx) PrefetchKeys(kvstore.Table, [][]byte)     {}
+func (*tx) PrefetchPrefixes(kvstore.Table, [][]byte) {}
+func (*tx) PrefetchRenewals([]uint64)                {}
 
-func (t *tx) Put(table ledger.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
-func (t *tx) Delete(table ledger.Table, k []byte) error { return t.del([]byte(table), k) }
-func (t *tx) Counter(table ledger.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
-func (t *tx) SetCounter(table ledger.Table, n uint64) {
+func (t *tx) Put(table kvstore.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
+func (t *tx) Delete(table kvstore.Table, k []byte) error { return t.del([]byte(table), k) }
+func (t *tx) Counter(table kvstore.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
+func (t *tx) SetCounter(table kvstore.Table, n uint64) {
 	t.recordWrite(t.Bucket([]byte(table)).SetSequence(n))
 }
 func (t *tx) ResetUses(kind string) error { return t.s.usesOf(kind).reset(t) }
 
-func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error) error {
+func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(k, v []byte) error) error {
 	bucket := t.Bucket([]byte(table))
 	if bucket == nil {
 		return nil

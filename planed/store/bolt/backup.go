@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // metaBackup is the key that holds the time of a backup. Only backup files have this key.
@@ -101,7 +101,7 @@ func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) 
 		return store.VoidedCounts{}, err
 	}
 
-	return ledger.RunWithResult(ctx, s.submitAndWait, func(t *tx) (v store.VoidedCounts, err error) {
+	return kvstore.RunWithResult(ctx, s.submitAndWait, func(t *tx) (v store.VoidedCounts, err error) {
 		v.Orders = orders
 		made := backupTime(t.Tx)
 		for _, part := range []struct {
@@ -114,7 +114,7 @@ func (s *Store) ConvertToLive(ctx context.Context, actor string, now time.Time) 
 		t.del(bucketMeta, metaBackup)
 		t.del(bucketMeta, metaRoot)
 		t.fence("")
-		if err := ledger.BeginEpoch(t, now); err != nil {
+		if err := kvstore.BeginEpoch(t, now); err != nil {
 			return v, err
 		}
 

@@ -12,12 +12,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
-var batchTables = []ledger.Table{ledger.OrderExtras, ledger.HiddenOrders, ledger.OrderStops,
-	ledger.Recalls, ledger.FastPolls, ledger.Batches, ledger.BatchIDs, ledger.BatchOrders}
+var batchTables = []kvstore.Table{kvstore.OrderExtras, kvstore.HiddenOrders, kvstore.OrderStops,
+	kvstore.Recalls, kvstore.FastPolls, kvstore.Batches, kvstore.BatchIDs, kvstore.BatchOrders}
 
 func BenchmarkBatch(b *testing.B) {
 	s, err := Open(filepath.Join(b.TempDir(), "plane.db"), Options{Create: true, Now: storetest.NewClock(storetest.Base).Now})
@@ -77,10 +77,10 @@ func (p *pacedStore) changeBatch(change func(*order.Batch)) {
 	p.t.Helper()
 	err := p.submitAndWait(p.t.Context(), func(t *tx) error {
 		var b order.Batch
-		err := json.Unmarshal(t.Get(ledger.Batches, ledger.SeqKey(1)), &b)
+		err := json.Unmarshal(t.Get(kvstore.Batches, kvstore.SeqKey(1)), &b)
 		change(&b)
 		v, _ := json.Marshal(b)
-		return errors.Join(err, t.Put(ledger.Batches, ledger.SeqKey(1), v))
+		return errors.Join(err, t.Put(kvstore.Batches, kvstore.SeqKey(1), v))
 	})
 	if err != nil {
 		p.t.Fatal(err)
@@ -132,7 +132,7 @@ func TestEndedOrderOfPacedBatchLosesItsCiphertext(t *testing.T) { // R39
 	}
 
 	p.db.View(func(t *bbolt.Tx) error {
-		if got := t.Bucket([]byte(ledger.HiddenOrders)).Stats().KeyN; got != 2 {
+		if got := t.Bucket([]byte(kvstore.HiddenOrders)).Stats().KeyN; got != 2 {
 			p.t.Errorf("got %d encrypted orders, want the two that are waiting", got)
 		}
 		return nil
@@ -220,7 +220,7 @@ func TestVerifyFindsAlteredBatch(t *testing.T) {
 func TestAddingTablesKeepsFence(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	s := open(t, path, Options{Create: true, Offline: true})
-	err := s.db.Update(func(t *bbolt.Tx) error { return t.DeleteBucket([]byte(ledger.Batches)) })
+	err := s.db.Update(func(t *bbolt.Tx) error { return t.DeleteBucket([]byte(kvstore.Batches)) })
 	if err := errors.Join(err, s.Fence("token"), s.Close()); err != nil {
 		t.Fatal(err)
 	}

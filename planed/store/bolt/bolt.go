@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/index"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // format is the version of the file format that this package writes. It must be raised for every new field that
@@ -42,12 +42,12 @@ var (
 	bucketEnrollment = []byte("enrolment") // digest of the code → request for approval
 	bucketUses       = []byte("uses")      // material kind + page number or API path → uses of the retiring version
 
-	bucketInstallation = []byte(ledger.Installations)
-	bucketPerson       = []byte(ledger.Persons)
-	bucketSession      = []byte(ledger.Sessions)
-	bucketInvitation   = []byte(ledger.Invitations)
-	bucketToken        = []byte(ledger.Tokens)
-	bucketEnrolled     = []byte(ledger.Approvals)
+	bucketInstallation = []byte(kvstore.Installations)
+	bucketPerson       = []byte(kvstore.Persons)
+	bucketSession      = []byte(kvstore.Sessions)
+	bucketInvitation   = []byte(kvstore.Invitations)
+	bucketToken        = []byte(kvstore.Tokens)
+	bucketEnrolled     = []byte(kvstore.Approvals)
 
 	buckets = appendTableNames(bucketMeta, bucketMachine, bucketSeen, bucketAudit, bucketEnrollment, bucketUses)
 
@@ -81,7 +81,7 @@ type Options struct {
 
 // Store is a store.Store in one bbolt file.
 type Store struct {
-	*ledger.Core
+	*kvstore.Core
 	path   string
 	opts   Options
 	db     *bbolt.DB
@@ -96,7 +96,7 @@ type Store struct {
 	auditTimes  *auditTimes
 	enrollments enrollmentQueue
 	orders      orderCache
-	uses        [3]useTracker // one per kind of material, indexed like ledger.MaterialKinds
+	uses        [3]useTracker // one per kind of material, indexed like kvstore.MaterialKinds
 	reports     replicaReports
 
 	// Only the writer goroutine uses these fields.
@@ -140,7 +140,7 @@ func Open(path string, opts Options) (*Store, error) {
 		opts.FlushInterval = 5 * time.Second
 	}
 	if opts.TombstoneTTL == 0 {
-		opts.TombstoneTTL = ledger.TombstoneTTL
+		opts.TombstoneTTL = kvstore.TombstoneTTL
 	}
 	if opts.Now == nil {
 		opts.Now = time.Now
@@ -149,7 +149,7 @@ func Open(path string, opts Options) (*Store, error) {
 	s := &Store{path: path, opts: opts, auditTimes: new(auditTimes), auditHead: audit.Genesis,
 		queue: make(chan *op, maxQueuedOps), writerDone: make(chan struct{}), flusherDone: make(chan struct{}),
 		auditChanged: make(chan struct{})}
-	s.Core = ledger.New(backend{s})
+	s.Core = kvstore.New(backend{s})
 	for i := range s.shards {
 		s.shards[i].positionByKey = map[machineKey]uint32{}
 	}
@@ -289,7 +289,7 @@ func (s *Store) load(rows *loader) (err error) {
 		}
 
 		if _, v := t.Bucket(bucketAudit).Cursor().Last(); v != nil {
-			e, err := ledger.DecodeEntry(v)
+			e, err := kvstore.DecodeEntry(v)
 			if err != nil {
 				return err
 			}
@@ -317,7 +317,7 @@ func (s *Store) load(rows *loader) (err error) {
 			return err
 		}
 
-		return ledger.CheckPeople(s.reader(t))
+		return kvstore.CheckPeople(s.reader(t))
 	})
 }
 

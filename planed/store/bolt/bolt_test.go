@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -197,7 +197,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		time.Sleep(ledger.ExpiredTokenRetention)
+		time.Sleep(kvstore.ExpiredTokenRetention)
 		if all, err := s.Tokens(t.Context()); err != nil || len(all) != 1 {
 			t.Error("the token is gone too early:", all, err)
 		}

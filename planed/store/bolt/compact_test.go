@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
@@ -27,7 +27,7 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 	defer s.Close()
 
 	check(s.submitAndWait(ctx, func(t *tx) error {
-		t.SetCounter(ledger.Orders, 7)
+		t.SetCounter(kvstore.Orders, 7)
 		for range 4000 {
 			t.Append(audit.Event{At: time.Now(), Actor: "plane", Action: "order.end", Subject: strings.Repeat("x", 1000)})
 		}
@@ -51,7 +51,7 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 	check(err)
 	log, err := restored.Audit(ctx, store.AuditFilter{})
 	check(err)
-	orders, err := ledger.RunWithResult(ctx, restored.submitAndWait, func(t *tx) (uint64, error) { return t.Counter(ledger.Orders), nil })
+	orders, err := kvstore.RunWithResult(ctx, restored.submitAndWait, func(t *tx) (uint64, error) { return t.Counter(kvstore.Orders), nil })
 	if len(problems) > 0 || len(log.Entries) != 10 || orders != 7 {
 		t.Errorf("got %d entries, the counter %d and the problems %q: %v", len(log.Entries), orders, problems, err)
 	}

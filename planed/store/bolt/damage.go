@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // ErrInUse is the error for a file that another process has open. Callers append the path to the message.
@@ -104,7 +104,7 @@ func walkAuditChains(path string, r *store.Salvageable, f func(entry []byte)) er
 				return
 			}
 
-			e, err := ledger.DecodeEntry(value)
+			e, err := kvstore.DecodeEntry(value)
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			if err == nil {
 				_, err = audit.VerifyNext(before, e)

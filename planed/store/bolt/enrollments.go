@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // enrollmentQueue holds pending enrollment requests in memory. These requests are unauthenticated, so they are saved in
@@ -25,7 +25,7 @@ type enrollmentQueue struct {
 
 func (w *enrollmentQueue) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketEnrollment).ForEach(func(k, v []byte) error {
-		r, err := ledger.DecodeRequest(k, v)
+		r, err := kvstore.DecodeRequest(k, v)
 		if err == nil && r.Readmission == nil { // a move from PostgreSQL copies those too
 			w.pending.Add(r)
 		}
@@ -55,7 +55,7 @@ func (w *enrollmentQueue) flush(t *tx) (some bool, err error) {
 		if r.Decided {
 			continue
 		}
-		t.put(bucketEnrollment, []byte(r.Code.Hex()), ledger.EncodeRequest(r.Request))
+		t.put(bucketEnrollment, []byte(r.Code.Hex()), kvstore.EncodeRequest(r.Request))
 	}
 
 	return true, t.err
@@ -112,7 +112,7 @@ func (w *enrollmentQueue) imageRequests(now time.Time) (requests []enroll.Reques
 	return requests
 }
 
-// PinEnrollment implements ledger.Tx.
+// PinEnrollment implements kvstore.Tx.
 func (t *tx) PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest {
 	w := &t.s.enrollments
 	w.mu.Lock()
@@ -125,7 +125,7 @@ func (t *tx) PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingReq
 	return r
 }
 
-// RemoveEnrollment implements ledger.Tx. The machine learns the decision only after the transaction is committed.
+// RemoveEnrollment implements kvstore.Tx. The machine learns the decision only after the transaction is committed.
 func (t *tx) RemoveEnrollment(r *enroll.PendingRequest) {
 	w := &t.s.enrollments
 	set := func(decided bool) {

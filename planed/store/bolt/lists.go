@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/index"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 func (s *Store) query(sel store.Selection) index.Query {
@@ -71,7 +71,7 @@ func (s *Store) rowsAt(keys []wire.MachineSortKey) ([]*machine.Row, error) {
 			if k == nil || string(k) != p.ID {
 				continue
 			}
-			r, slot, err := ledger.DecodeMachine(p.ID, v)
+			r, slot, err := kvstore.DecodeMachine(p.ID, v)
 			if err != nil {
 				return err
 			}

@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -20,7 +20,7 @@ func TestSearchSkipsOldAuditEntries(t *testing.T) {
 	var times auditTimes
 	for span, age := range []time.Duration{time.Hour, time.Hour, 0, time.Hour} {
 		times.recordFromBucket(string(bucketAudit),
-			ledger.EncodeEntry(audit.NextEntry(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
+			kvstore.EncodeEntry(audit.NextEntry(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
 	}
 	for from, want := range map[uint64]uint64{1: 2 * auditSpan, 2*auditSpan + 5: 2*auditSpan + 5, 3 * auditSpan: 4 * auditSpan} {
 		if got := times.skipOlderSpans(from, storetest.Base); got != want {

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // loader loads the machines into memory while the file is being validated (see the pageCheck type), so that the
@@ -89,7 +89,7 @@ func (l *loader) decode(b *rowBatch) {
 	rows, slots := make([]*machine.Row, len(b.ids)), make([]uint32, len(b.ids))
 	var err error
 	for i, start := 0, 0; i < len(rows) && err == nil; i, start = i+1, b.ends[i] {
-		rows[i], slots[i], err = ledger.DecodeMachine(b.ids[i], b.data[start:b.ends[i]])
+		rows[i], slots[i], err = kvstore.DecodeMachine(b.ids[i], b.data[start:b.ends[i]])
 	}
 
 	l.mu.Lock()

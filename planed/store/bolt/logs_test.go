@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -41,7 +41,7 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 	}
 
 	ok(s.submitAndWait(ctx, func(t *tx) error {
-		return t.recordWrite(t.Bucket([]byte(ledger.LogTexts)).SetSequence(store.MaxLogBytes - 3))
+		return t.recordWrite(t.Bucket([]byte(kvstore.LogTexts)).SetSequence(store.MaxLogBytes - 3))
 	})) // room for one log
 	first := upload(nil)
 	upload(store.ErrLogsFull)

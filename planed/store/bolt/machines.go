@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // CheckIn authenticates and records a check-in.
@@ -38,7 +38,7 @@ func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool,
 }
 
 // applyLazyWrite records, in memory, when the machine checked in and whether it used a value that is being rotated out.
-func (s *Store) applyLazyWrite(index uint32, lazy ledger.LazyWrite, at time.Time) {
+func (s *Store) applyLazyWrite(index uint32, lazy kvstore.LazyWrite, at time.Time) {
 	if lazy.UpdatesLastCheckIn {
 		s.setLastCheckIn(index, at)
 	}
@@ -72,13 +72,13 @@ func (s *Store) fillFromMemory(r *machine.Row, index uint32) {
 	}
 }
 
-// Machine implements ledger.Reader.
+// Machine implements kvstore.Reader.
 func (t *tx) Machine(id string) (*machine.Row, error) {
 	v := t.Bucket(bucketMachine).Get([]byte(id))
 	if v == nil {
 		return nil, store.ErrNotFound
 	}
-	r, index, err := ledger.DecodeMachine(id, v)
+	r, index, err := kvstore.DecodeMachine(id, v)
 	if err == nil {
 		t.slot = index
 		t.s.fillFromMemory(r, index)
@@ -86,7 +86,7 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 	return r, err
 }
 
-// Machines implements ledger.Reader.
+// Machines implements kvstore.Reader.
 func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	rows := map[string]*machine.Row{}
 	for _, id := range ids {
@@ -94,7 +94,7 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 		if v == nil {
 			continue
 		}
-		r, index, err := ledger.DecodeMachine(id, v)
+		r, index, err := kvstore.DecodeMachine(id, v)
 		if err != nil {
 			return nil, err
 		}
@@ -105,27 +105,27 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	return rows, nil
 }
 
-// PutMachine implements ledger.Tx.
+// PutMachine implements kvstore.Tx.
 func (t *tx) PutMachine(r *machine.Row) {
 	index := t.slot
-	t.put(bucketMachine, []byte(r.ID), ledger.EncodeMachine(r, index))
+	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
 	t.afterCommit = append(t.afterCommit, func() { t.s.cacheRow(r, index) })
 }
 
-// IsOutOfOrder implements ledger.Tx. It compares sequence numbers in the order in which the writer runs operations.
+// IsOutOfOrder implements kvstore.Tx. It compares sequence numbers in the order in which the writer runs operations.
 func (t *tx) IsOutOfOrder(id string, mark wire.CheckHeader) bool {
 	sh, h := t.s.lockHotRow(id)
 	defer sh.mu.Unlock()
 	return h != nil && h.Sequence.ObserveLate(mark.Instance, mark.Seq)
 }
 
-// WriteLazily implements ledger.Tx.
-func (t *tx) WriteLazily(_ string, lazy ledger.LazyWrite, at time.Time) {
+// WriteLazily implements kvstore.Tx.
+func (t *tx) WriteLazily(_ string, lazy kvstore.LazyWrite, at time.Time) {
 	index := t.slot
 	t.afterCommit = append(t.afterCommit, func() { t.s.applyLazyWrite(index, lazy, at) })
 }
 
-// CountDeletion implements ledger.Tx.
+// CountDeletion implements kvstore.Tx.
 func (t *tx) CountDeletion() {
 	t.afterCommit = append(t.afterCommit, func() {
 		t.s.machineCount.Add(-1)
@@ -141,18 +141,18 @@ func (t *tx) OwnsMachines(person string) (bool, error) {
 		if found || !bytes.Contains(v, hint) {
 			return nil // skip the expensive decoding, which would stall the writer goroutine
 		}
-		r, _, err := ledger.DecodeMachine(string(k), v)
+		r, _, err := kvstore.DecodeMachine(string(k), v)
 		found = err == nil && r.Deleted == nil && r.Owner == person
 		return err
 	})
 	return found, err
 }
 
-// AddMachine implements ledger.Tx.
+// AddMachine implements kvstore.Tx.
 func (t *tx) AddMachine(r *machine.Row) {
 	s := t.s
 	index := t.allocateSlot()
-	t.put(bucketMachine, []byte(r.ID), ledger.EncodeMachine(r, index))
+	t.put(bucketMachine, []byte(r.ID), kvstore.EncodeMachine(r, index))
 	t.put(bucketInstallation, []byte(r.Installation.Hex()), []byte(r.ID))
 	t.afterCommit = append(t.afterCommit, func() {
 		for i := range s.uses {
@@ -195,7 +195,7 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 				}
 
 				n++
-				r, index, err := ledger.DecodeMachine(string(k), v)
+				r, index, err := kvstore.DecodeMachine(string(k), v)
 				if err != nil {
 					return err
 				}

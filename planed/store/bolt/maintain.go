@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // Stats implements store.Maintenance.
@@ -94,7 +94,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 				return err
 			}
 
-			e, err := ledger.DecodeEntry(v)
+			e, err := kvstore.DecodeEntry(v)
 			if err != nil {
 				say("audit: %s", err)
 				return nil
@@ -113,7 +113,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 			return err
 		}
 
-		if err := ledger.VerifyOrders(ctx, s.reader(t), say); err != nil {
+		if err := kvstore.VerifyOrders(ctx, s.reader(t), say); err != nil {
 			return err
 		}
 
@@ -136,7 +136,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		}
 
 		id := string(k)
-		r, index, err := ledger.DecodeMachine(id, v)
+		r, index, err := kvstore.DecodeMachine(id, v)
 		if err != nil {
 			say("machine: %s", err)
 			return nil
@@ -214,7 +214,7 @@ func (s *Store) expiredTombstones(t *tx, now time.Time) (gone []string, err erro
 	}
 
 	for _, id := range silent {
-		r, _, err := ledger.DecodeMachine(id, t.Bucket(bucketMachine).Get([]byte(id)))
+		r, _, err := kvstore.DecodeMachine(id, t.Bucket(bucketMachine).Get([]byte(id)))
 		if err != nil {
 			return nil, err
 		}

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // TallyMachines counts how many machines have moved to the target version and how many are behind, ignoring deleted
@@ -24,7 +24,7 @@ func (s *Store) TallyMachines(_ context.Context, kind string, here func(int64) b
 			if h.Credential.Deleted {
 				continue
 			}
-			ledger.AddToTally(&n, 1, here(h.HeldVersion(kind)), uses.forSlot(h.index), func() bool { return slices.Contains(leave, idOf(k)) })
+			kvstore.AddToTally(&n, 1, here(h.HeldVersion(kind)), uses.forSlot(h.index), func() bool { return slices.Contains(leave, idOf(k)) })
 		}
 		sh.mu.Unlock()
 	}

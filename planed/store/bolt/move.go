@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // formatFence is added to a file's format version while the plane's data lives in another store. Such a file is
@@ -63,24 +63,24 @@ func (t *tx) fence(token string) error {
 	return t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, has))
 }
 
-// Dump implements ledger.Dump. It omits values that have not been flushed to the file yet.
-func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
+// Dump implements kvstore.Dump. It omits values that have not been flushed to the file yet.
+func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
 	return s.db.View(func(raw *bbolt.Tx) error {
 		t := &tx{Tx: raw, s: s}
-		if err := ledger.DumpFacts(t, uint64At(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
+		if err := kvstore.DumpFacts(t, uint64At(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
 			return err
 		}
 
 		seen := t.Bucket(bucketSeen)
-		for _, table := range append([]ledger.Table{ledger.Audit, ledger.Machines, ledger.Requests}, ledger.Tables...) {
-			err := t.Scan(table, ledger.Range{}, func(k, v []byte) error {
-				item := ledger.Item{Table: table, Key: k, Value: v}
-				if table == ledger.Machines {
-					r, slot, err := ledger.DecodeMachine(string(k), v)
+		for _, table := range append([]kvstore.Table{kvstore.Audit, kvstore.Machines, kvstore.Requests}, kvstore.Tables...) {
+			err := t.Scan(table, kvstore.Range{}, func(k, v []byte) error {
+				item := kvstore.Item{Table: table, Key: k, Value: v}
+				if table == kvstore.Machines {
+					r, slot, err := kvstore.DecodeMachine(string(k), v)
 					if err != nil {
 						return err
 					}
-					item.Value, item.LastCheckIn = ledger.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
+					item.Value, item.LastCheckIn = kvstore.EncodeMachine(r, 0), int64(uint64At(seen.Get(pageKey(int(slot/timesPerPage))), int(slot%timesPerPage)))
 				}
 
 				if err := ctx.Err(); err != nil {
@@ -107,7 +107,7 @@ func uint64At(b []byte, n int) uint64 {
 }
 
 // Build writes a dump to a file that is empty or does not exist, and fences the file with the token.
-func Build(ctx context.Context, path, token string, from ledger.Dump) (err error) {
+func Build(ctx context.Context, path, token string, from kvstore.Dump) (err error) {
 	s, err := Open(path, Options{Create: true, Offline: true, SkipLoad: true})
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 	defer func() { err = errors.Join(err, s.Close()) }()
 
 	b := builder{tx: tx{s: s}}
-	return from.InGroups(ctx, func(group []ledger.Item) error {
+	return from.InGroups(ctx, func(group []kvstore.Item) error {
 		return s.db.Update(func(raw *bbolt.Tx) error {
 			b.Tx = raw
 			for _, item := range group {
@@ -135,23 +135,23 @@ type builder struct {
 	checkInPage []byte // the page of last check-in times that is being filled
 }
 
-func (b *builder) add(item ledger.Item) error {
+func (b *builder) add(item kvstore.Item) error {
 	b.Bucket([]byte(item.Table)).FillPercent = 0.9 // keys arrive in order, so pages need little spare room
 	switch item.Table {
-	case ledger.Facts:
+	case kvstore.Facts:
 		switch key := string(item.Key); {
-		case key == ledger.FactPruned:
+		case key == kvstore.FactPruned:
 			b.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
-		case key != ledger.FactAlive:
-			b.SetCounter(ledger.Table(key), uint64At(item.Value, 0))
+		case key != kvstore.FactAlive:
+			b.SetCounter(kvstore.Table(key), uint64At(item.Value, 0))
 			return b.err
 		case uint64At(item.Value, 0) == 0:
 			return nil
 		}
-	case ledger.Audit:
+	case kvstore.Audit:
 		b.auditHead.Seq, b.auditBytes = uint64At(item.Key, 0), b.auditBytes+int64(len(item.Value))
-	case ledger.Machines:
-		r, _, err := ledger.DecodeMachine(string(item.Key), item.Value)
+	case kvstore.Machines:
+		r, _, err := kvstore.DecodeMachine(string(item.Key), item.Value)
 		if err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func (b *builder) add(item ledger.Item) error {
 		}
 		binary.BigEndian.PutUint64(b.checkInPage[8*(slot%timesPerPage):], uint64(item.LastCheckIn))
 		b.put(bucketSeen, pageKey(int(slot/timesPerPage)), b.checkInPage)
-		item.Value = ledger.EncodeMachine(r, slot)
+		item.Value = kvstore.EncodeMachine(r, slot)
 	}
 
 	return b.Put(item.Table, item.Key, item.Value)

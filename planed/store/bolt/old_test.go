@@ -22,7 +22,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // old unpacks a store that an old planed wrote.
@@ -178,7 +178,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 // The JSON field names in a record are part of format 4. Some of them come from types in core/protocol/wire that machine.Reported
 // uses. A change to those types must not make data in old files unreadable.
 func TestFormat4RecordKeepsReports(t *testing.T) {
-	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
+	r, _, err := kvstore.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
 		[]byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+
 			strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
 		"told":{"instance":"a","seq":9,"body":"AQAAAAAAAAAAAAAAAAAAAA==","said":"stopping","reason":"update","since":"2026-01-02T03:10:00.123456789Z","boot":"b","version":"1.4.0","os":"linux",

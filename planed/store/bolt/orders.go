@@ -8,10 +8,10 @@ import (
 
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// orderCache is the in-memory state for all orders. The per-machine part that check-ins need is in ledger.Hot.
+// orderCache is the in-memory state for all orders. The per-machine part that check-ins need is in kvstore.Hot.
 type orderCache struct {
 	mu               sync.Mutex
 	renewedAt        map[uint64]time.Time // order number → when the machine last confirmed that it holds the order
@@ -23,7 +23,7 @@ type orderCache struct {
 func (s *Store) loadOrders(t *bbolt.Tx) error {
 	s.orders.renewedAt, s.orders.bytesBySubmitter = map[uint64]time.Time{}, map[string]int64{}
 	queued := map[string]bool{}
-	err := ledger.EachOpenOrder(s.reader(t), "", func(machine string, e order.QueueEntry) error {
+	err := kvstore.EachOpenOrder(s.reader(t), "", func(machine string, e order.QueueEntry) error {
 		queued[machine] = true
 		s.orders.bytesBySubmitter[e.Submitter] += e.Size
 		s.orders.counts.Bytes += e.Size
@@ -33,12 +33,12 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 		return err
 	}
 
-	if err := ledger.EachRecalled(s.reader(t), func(machine string) { queued[machine] = true }); err != nil {
+	if err := kvstore.EachRecalled(s.reader(t), func(machine string) { queued[machine] = true }); err != nil {
 		return err
 	}
 
 	for machine := range queued {
-		queue, err := ledger.QueueOf(s.reader(t), machine)
+		queue, err := kvstore.QueueOf(s.reader(t), machine)
 		if err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 			}
 		}
 
-		summary, err := ledger.SummarizeWithRecalls(s.reader(t), machine, queue)
+		summary, err := kvstore.SummarizeWithRecalls(s.reader(t), machine, queue)
 		if err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 }
 
 // cacheQueueSummary updates the in-memory summary of a machine's order queue after the queue has changed.
-func (s *Store) cacheQueueSummary(machine string, q ledger.QueueSummary) {
+func (s *Store) cacheQueueSummary(machine string, q kvstore.QueueSummary) {
 	sh, h := s.lockHotRow(machine)
 	defer sh.mu.Unlock()
 	if h == nil {
@@ -73,7 +73,7 @@ func (s *Store) cacheQueueSummary(machine string, q ledger.QueueSummary) {
 	h.Orders = q
 }
 
-// AdjustUsage implements ledger.Tx.
+// AdjustUsage implements kvstore.Tx.
 func (t *tx) AdjustUsage(submitter string, size int64) {
 	if t.usageDelta == nil {
 		t.usageDelta = map[string]int64{}
@@ -82,7 +82,7 @@ func (t *tx) AdjustUsage(submitter string, size int64) {
 	t.usageDelta[submitter] += size
 }
 
-// Usage implements ledger.Tx.
+// Usage implements kvstore.Tx.
 func (t *tx) Usage(submitter string) order.Usage {
 	s := t.s
 	s.orders.mu.Lock()
@@ -112,12 +112,12 @@ func (s *Store) CountOrders() store.OrderCounts {
 	return s.orders.counts
 }
 
-// SetQueueSummary implements ledger.Tx.
-func (t *tx) SetQueueSummary(machine string, q ledger.QueueSummary) {
+// SetQueueSummary implements kvstore.Tx.
+func (t *tx) SetQueueSummary(machine string, q kvstore.QueueSummary) {
 	t.afterCommit = append(t.afterCommit, func() { t.s.cacheQueueSummary(machine, q) })
 }
 
-// SetRenewedAt implements ledger.Tx.
+// SetRenewedAt implements kvstore.Tx.
 func (t *tx) SetRenewedAt(number uint64, at time.Time) {
 	t.updateAfterCommit(&t.s.orders.mu, func() {
 		if at.IsZero() {
@@ -128,7 +128,7 @@ func (t *tx) SetRenewedAt(number uint64, at time.Time) {
 	})
 }
 
-// RenewedAt implements ledger.Reader.
+// RenewedAt implements kvstore.Reader.
 func (t *tx) RenewedAt(number uint64) time.Time {
 	t.s.orders.mu.Lock()
 	defer t.s.orders.mu.Unlock()

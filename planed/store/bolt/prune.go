@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // Pruning the audit log takes several transactions. The first one only appends an audit entry that announces
@@ -31,12 +31,12 @@ var (
 
 // PruneAudit implements store.Auditor.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := ledger.RunWithResult(ctx, s.submitAndWait, func(t *tx) (uint64, error) {
+	first, err := kvstore.RunWithResult(ctx, s.submitAndWait, func(t *tx) (uint64, error) {
 		first := firstAuditSeq(t.Tx)
 		if p.Through.Seq < first {
 			return first, nil
 		}
-		event, err := ledger.PruneEvent(p, first, t.Bucket(bucketAudit).Get(ledger.SeqKey(p.Through.Seq)))
+		event, err := kvstore.PruneEvent(p, first, t.Bucket(bucketAudit).Get(kvstore.SeqKey(p.Through.Seq)))
 		if err != nil {
 			return 0, err
 		}
@@ -60,15 +60,15 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 // pruneAudit removes the entries with sequence numbers in the range [from, to].
 func (t *tx) pruneAudit(from, to uint64) error {
 	entries := t.Bucket(bucketAudit)
-	last, err := ledger.DecodeEntry(entries.Get(ledger.SeqKey(to)))
+	last, err := kvstore.DecodeEntry(entries.Get(kvstore.SeqKey(to)))
 	if err != nil {
 		return err
 	}
 
 	for seq := from; seq <= to; seq++ {
 		t.auditEntries--
-		t.auditBytes -= int64(len(entries.Get(ledger.SeqKey(seq))))
-		t.del(bucketAudit, ledger.SeqKey(seq))
+		t.auditBytes -= int64(len(entries.Get(kvstore.SeqKey(seq))))
+		t.del(bucketAudit, kvstore.SeqKey(seq))
 	}
 
 	head, err := json.Marshal(audit.Head(last))
@@ -117,7 +117,7 @@ func loadAuditSize(t *bbolt.Tx, head uint64) (entries, size int64) {
 
 	step := max(1, (head+1-from)/1000)
 	for seq := from; seq <= head; seq += step {
-		size += int64(len(t.Bucket(bucketAudit).Get(ledger.SeqKey(seq)))) * int64(min(step, head+1-seq))
+		size += int64(len(t.Bucket(bucketAudit).Get(kvstore.SeqKey(seq)))) * int64(min(step, head+1-seq))
 	}
 
 	return int64(head + 1 - first), size

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // machineKey is a machine ID without its prefix.
@@ -27,7 +27,7 @@ func idOf(k machineKey) string { return wire.MachineIDPrefix + string(k[:]) }
 
 // hotRow is the part of a machine's row that is cached in memory.
 type hotRow struct {
-	ledger.Hot
+	kvstore.Hot
 	index uint32 // the machine's slot in Store.checkInPages
 }
 

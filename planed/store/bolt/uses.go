@@ -13,7 +13,7 @@ import (
 
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // useTracker tracks which clients still present the retiring version of one kind of material. Counting only
@@ -42,13 +42,13 @@ type usePage struct {
 const callerKey = "path:"
 
 func (s *Store) usesOf(kind string) *useTracker {
-	return &s.uses[max(0, slices.Index(ledger.MaterialKinds, kind))]
+	return &s.uses[max(0, slices.Index(kvstore.MaterialKinds, kind))]
 }
 
 func (s *Store) initUses() {
 	for i := range s.uses {
 		if i > 0 {
-			s.uses[i].prefix = ledger.MaterialKinds[i] + ":"
+			s.uses[i].prefix = kvstore.MaterialKinds[i] + ":"
 		}
 	}
 }

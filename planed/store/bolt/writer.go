@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 const (
@@ -77,14 +77,14 @@ func (t *tx) updateAfterCommit(mu sync.Locker, update func()) {
 	})
 }
 
-// Append implements ledger.Tx.
+// Append implements kvstore.Tx.
 func (t *tx) Append(events ...audit.Event) error {
 	// Entries are only appended, so pages can be filled completely.
 	t.Bucket(bucketAudit).FillPercent = 1
 	for _, e := range events {
 		entry := audit.NextEntry(t.auditHead, e)
-		v := ledger.EncodeEntry(entry)
-		t.put(bucketAudit, ledger.SeqKey(entry.Seq), v)
+		v := kvstore.EncodeEntry(entry)
+		t.put(bucketAudit, kvstore.SeqKey(entry.Seq), v)
 		t.auditHead = audit.Head(entry)
 		t.auditTimes.record(entry.Seq, entry.At.Time)
 		t.auditEntries++

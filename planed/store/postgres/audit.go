@@ -11,13 +11,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 func (t *tx) Append(events ...audit.Event) error {
 	for _, e := range events {
 		entry := audit.NextEntry(t.plane.head, e)
-		t.execLocked(auditTable.insertSQL(), t.nextEntry(entry, ledger.EncodeEntry(entry))...)
+		t.execLocked(auditTable.insertSQL(), t.nextEntry(entry, kvstore.EncodeEntry(entry))...)
 	}
 	return t.err
 }
@@ -57,7 +57,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	err := s.run(ctx, m, func(t *tx) error {
 		var record []byte
 		err := t.query(sql, q.params, args{&record}, func() error {
-			e, err := ledger.DecodeEntry(record)
+			e, err := kvstore.DecodeEntry(record)
 			a.Entries = append(a.Entries, e)
 			return err
 		})
@@ -94,11 +94,11 @@ const pruneGroup = 2000
 // PruneAudit implements store.Auditor. It first records the removal, and then removes the entries in groups,
 // oldest first. The log is valid after each group.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := ledger.RunWithResult(ctx, s.update, func(t *tx) (first uint64, err error) {
+	first, err := kvstore.RunWithResult(ctx, s.update, func(t *tx) (first uint64, err error) {
 		if t.query(`SELECT coalesce(min(seq), 1) FROM audit`, nil, args{&first}, nil); p.Through.Seq < first {
 			return first, nil
 		}
-		event, err := ledger.PruneEvent(p, first, t.readAuditEntry(p.Through.Seq))
+		event, err := kvstore.PruneEvent(p, first, t.readAuditEntry(p.Through.Seq))
 		if err != nil {
 			return 0, err
 		}
@@ -121,13 +121,13 @@ func (t *tx) pruneAudit(through uint64) error {
 		return nil // another replica has removed the entry
 	}
 
-	last, err := ledger.DecodeEntry(record)
+	last, err := kvstore.DecodeEntry(record)
 	if err != nil {
 		return err
 	}
 
 	head, _ := json.Marshal(audit.Head(last)) // never fails
-	t.Put(ledger.Facts, []byte(ledger.FactPruned), head)
+	t.Put(kvstore.Facts, []byte(kvstore.FactPruned), head)
 	var size int64
 	return t.query(`DELETE FROM audit WHERE seq <= $1 RETURNING length(entry)`, args{through}, args{&size}, func() error {
 		t.plane.auditBytes -= size

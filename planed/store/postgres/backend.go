@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// backend implements ledger.Backend.
+// backend implements kvstore.Backend.
 type backend struct{ *Store }
 
 // changes tracks what kvstore's operations have done in a transaction.
@@ -28,10 +28,10 @@ type changes struct {
 	lazyWrites []queuedLazyWrite
 }
 
-// queuedLazyWrite holds the arguments of a call to ledger.Tx.WriteLazily.
+// queuedLazyWrite holds the arguments of a call to kvstore.Tx.WriteLazily.
 type queuedLazyWrite struct {
 	id   string
-	lazy ledger.LazyWrite
+	lazy kvstore.LazyWrite
 	at   time.Time
 }
 
@@ -40,17 +40,17 @@ var (
 	errRetryGroup = errors.New("the transaction group must be retried")
 )
 
-func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {
+func (b backend) View(ctx context.Context, f func(kvstore.Reader) error) error {
 	return b.run(ctx, viewing, func(t *tx) error { return f(t) })
 }
 
-func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) error {
+func (b backend) ViewMachine(ctx context.Context, f func(kvstore.Reader) error) error {
 	m := viewing
 	m.forMachine = true
 	return b.run(ctx, m, func(t *tx) error { return f(t) })
 }
 
-func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
+func (b backend) Update(ctx context.Context, f func(kvstore.Tx) error) error {
 	return b.update(ctx, func(t *tx) error { return f(t) })
 }
 
@@ -61,7 +61,7 @@ func (s *Store) update(ctx context.Context, f func(*tx) error) error {
 }
 
 // UpdateMachine first tries f without the ledger lock.
-func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
+func (b backend) UpdateMachine(ctx context.Context, f func(kvstore.Tx) error) error {
 	err := b.run(ctx, txMode{forMachine: true}, func(t *tx) error {
 		if f(t) != nil { // without the lock, f may have failed because its reads were inconsistent
 			return errNeedsLock
@@ -153,11 +153,11 @@ func (t *tx) execLocked(sql string, in ...any) error {
 
 // WriteLazily queues writes that record which retiring material the machine used. It does not write the time of the
 // check-in, because Store.CheckIn has already done so.
-func (t *tx) WriteLazily(id string, lazy ledger.LazyWrite, at time.Time) {
+func (t *tx) WriteLazily(id string, lazy kvstore.LazyWrite, at time.Time) {
 	t.lazyWrites = append(t.lazyWrites, queuedLazyWrite{id, lazy, at})
 }
 
-func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
+func (t *tx) Get(table kvstore.Table, key []byte) (value []byte) {
 	records := t.cache.forTable(table)
 	value, known := records.get(key)
 	if known {
@@ -168,13 +168,13 @@ func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
 	return value
 }
 
-func (t *tx) Put(table ledger.Table, key, value []byte) error {
+func (t *tx) Put(table kvstore.Table, key, value []byte) error {
 	t.cache.forTable(table).set(key, notNull(value))
 	return t.execLocked(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
 		table, key, notNull(value))
 }
 
-func (t *tx) Delete(table ledger.Table, key []byte) error {
+func (t *tx) Delete(table kvstore.Table, key []byte) error {
 	t.cache.forTable(table).set(key, nil)
 	return t.execLocked(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
 }
@@ -191,7 +191,7 @@ func notNull(b []byte) []byte {
 func prefixEnd(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 
 // Scan fetches a whole page of records before it calls f, so that f can run its own queries on the connection.
-func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
+func (t *tx) Scan(table kvstore.Table, r kvstore.Range, f func(key, value []byte) error) error {
 	const perPage = 512
 	if done, err := t.cache.forTable(table).scan(r, f); done {
 		return err
@@ -226,16 +226,16 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) 
 	}
 }
 
-func (t *tx) Counter(table ledger.Table) (n uint64) {
+func (t *tx) Counter(table kvstore.Table) (n uint64) {
 	t.query(`SELECT n FROM counter WHERE name = $1`, args{table}, args{&n}, nil)
 	return n
 }
 
 const setCounter = `INSERT INTO counter (name, n) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = excluded.n`
 
-func (t *tx) SetCounter(table ledger.Table, n uint64) { t.execLocked(setCounter, table, n) }
+func (t *tx) SetCounter(table kvstore.Table, n uint64) { t.execLocked(setCounter, table, n) }
 
-func (t *tx) SetQueueSummary(machine string, q ledger.QueueSummary) {
+func (t *tx) SetQueueSummary(machine string, q kvstore.QueueSummary) {
 	t.execLocked(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.Announce)
 }
 

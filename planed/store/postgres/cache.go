@@ -5,14 +5,14 @@ import (
 	"slices"
 
 	"fleet.example/fleet/planed/order"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // cache holds what one operation has read, prefetched and written, so that an operation on many orders needs few round
 // trips. It cannot be outdated in a snapshot, or while the operation holds the ledger lock, which every write to a
 // record takes. A renewal needs no lock, so one that arrives during the operation counts as arriving after it.
 type cache struct {
-	tables    map[ledger.Table]*tableCache
+	tables    map[kvstore.Table]*tableCache
 	renewedAt map[uint64]int64
 	usage     *submitterUsage
 }
@@ -40,9 +40,9 @@ func (h *submitterUsage) add(submitter string, size int64) {
 	}
 }
 
-func (c *cache) forTable(table ledger.Table) *tableCache {
+func (c *cache) forTable(table kvstore.Table) *tableCache {
 	if c.tables == nil {
-		c.tables = map[ledger.Table]*tableCache{}
+		c.tables = map[kvstore.Table]*tableCache{}
 	}
 	if c.tables[table] == nil {
 		c.tables[table] = &tableCache{values: map[string][]byte{}, prefixes: map[string]map[string]bool{}}
@@ -73,7 +73,7 @@ func (r *tableCache) set(key, value []byte) {
 }
 
 // scan does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
-func (r *tableCache) scan(in ledger.Range, f func(key, value []byte) error) (done bool, err error) {
+func (r *tableCache) scan(in kvstore.Range, f func(key, value []byte) error) (done bool, err error) {
 	set := r.prefixes[string(in.Prefix)]
 	if set == nil {
 		return false, nil
@@ -95,7 +95,7 @@ func (r *tableCache) scan(in ledger.Range, f func(key, value []byte) error) (don
 // The queries below look up each key in a subquery of its own. The server would otherwise choose a sequential scan
 // while the table is small, and keep using the cached plan after it has grown.
 
-func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
+func (t *tx) PrefetchKeys(table kvstore.Table, keys [][]byte) {
 	records := t.cache.forTable(table)
 	var unknown [][]byte
 	for _, key := range keys {
@@ -118,7 +118,7 @@ func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
 		})
 }
 
-func (t *tx) PrefetchPrefixes(table ledger.Table, prefixes [][]byte) {
+func (t *tx) PrefetchPrefixes(table kvstore.Table, prefixes [][]byte) {
 	records := t.cache.forTable(table)
 	var from, to [][]byte
 	for _, prefix := range prefixes {

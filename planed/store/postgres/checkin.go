@@ -14,20 +14,20 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
-// hotUpdate holds the arguments of a call to ledger.Backend.UpdateHot.
+// hotUpdate holds the arguments of a call to kvstore.Backend.UpdateHot.
 type hotUpdate struct {
 	queuedLazyWrite
-	f func(*ledger.Hot) ledger.LazyWrite
+	f func(*kvstore.Hot) kvstore.LazyWrite
 }
 
 // UpdateHot ignores ctx, because f must not run after UpdateHot has returned. The wait is still bounded, because the
 // worker's database calls have timeouts.
-func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.LazyWrite) error {
+func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*kvstore.Hot) kvstore.LazyWrite) error {
 	if !wire.IsMachineID(id) {
-		f(new(ledger.Hot))
+		f(new(kvstore.Hot))
 		return nil
 	}
 	return b.hotUpdates.submit(context.Background(), &hotUpdate{queuedLazyWrite{id: id, at: at}, f})
@@ -37,7 +37,7 @@ func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*l
 func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckInResult, err error) {
 	var done bool
 	var refusal error
-	err = backend{s}.UpdateHot(ctx, c.Machine, c.At, func(h *ledger.Hot) (lazy ledger.LazyWrite) {
+	err = backend{s}.UpdateHot(ctx, c.Machine, c.At, func(h *kvstore.Hot) (lazy kvstore.LazyWrite) {
 		if out, lazy, done, refusal = h.CheckIn(&c); !done {
 			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
 			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
@@ -54,9 +54,9 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 
 // KnowsCredential implements store.Machines. If the database fails, KnowsCredential returns true, so that nobody is refused wrongly.
 func (s *Store) KnowsCredential(id string, by machine.PresentedCredential) (known bool) {
-	err := backend{s}.UpdateHot(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.LazyWrite {
+	err := backend{s}.UpdateHot(context.Background(), id, time.Time{}, func(h *kvstore.Hot) kvstore.LazyWrite {
 		known = by.Validity(&h.Credential) != machinecred.Unknown
-		return ledger.LazyWrite{}
+		return kvstore.LazyWrite{}
 	})
 	return known || err != nil
 }
@@ -93,7 +93,7 @@ func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) err
 
 // hotRow holds one machine's state while tx.applyHotUpdates runs.
 type hotRow struct {
-	ledger.Hot
+	kvstore.Hot
 	turn, heard  int64
 	pulse        []byte // the value read from the database; nil for an unknown machine
 	heardChanged bool   // the "heard" field has changed

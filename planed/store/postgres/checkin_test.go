@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -129,7 +129,7 @@ func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
 		return err
 	})
 
-	must(t, backend{s[0]}.UpdateMachine(t.Context(), func(t ledger.Tx) error {
+	must(t, backend{s[0]}.UpdateMachine(t.Context(), func(t kvstore.Tx) error {
 		r, err := t.Machine(b.id)
 		if err = cmp.Or(err, remove()); err == nil {
 			t.PutMachine(r)

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -212,7 +212,7 @@ func TestTombstoneStaysWhileItsMachineChecksIn(t *testing.T) { // R23
 	}
 
 	boxes[0].checkIn(s, now.Add(2*time.Hour))
-	s.expire(t.Context(), now.Add(ledger.TombstoneTTL+time.Hour))
+	s.expire(t.Context(), now.Add(kvstore.TombstoneTTL+time.Hour))
 	for i, want := range []machinecred.Validity{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // presences gives each presence a number. A machine's state is encoded as 3 × traits + presence.
@@ -52,9 +52,9 @@ func (q *queryBuilder) stateSQL() string {
 	}
 
 	own := func(i int) string {
-		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), ledger.SummaryInterval)
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.addParam(byMinutes[i], "bigint[]"), kvstore.SummaryInterval)
 	}
-	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", ledger.SummaryInterval,
+	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", kvstore.SummaryInterval,
 		fmt.Sprintf(presence, own(0), own(1), own(2)),
 		fmt.Sprintf(presence, q.intParam(common[0]), q.intParam(common[1]), q.intParam(common[2])))
 }

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // table holds the name of an SQL table and the columns that an INSERT sets.
@@ -41,7 +41,7 @@ func (t table) insertSQL() string {
 
 // machineValues returns the values to insert into machineTable.
 func machineValues(r *machine.Row) args {
-	var h ledger.Hot
+	var h kvstore.Hot
 	h.UpdateFromRow(r)
 	labels, blockers := [][]byte{}, [][]byte{}
 	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // sorted, to avoid needless index updates
@@ -59,19 +59,19 @@ func machineValues(r *machine.Row) args {
 	}
 
 	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
-		int64(r.Traits()), deleted, r.GateVersion, r.Versions.URL, r.Versions.Trust, h.RotateRequestedAt * 1000, h.StagedAt * 1000, h.CertExpiresAt * 1000, ledger.EncodeMachine(r, 0)}
+		int64(r.Traits()), deleted, r.GateVersion, r.Versions.URL, r.Versions.Trust, h.RotateRequestedAt * 1000, h.StagedAt * 1000, h.CertExpiresAt * 1000, kvstore.EncodeMachine(r, 0)}
 }
 
 // seenValues returns the values to insert into seenTable for a new machine.
 func seenValues(r *machine.Row, heard int64) args {
-	var h ledger.Hot
+	var h kvstore.Hot
 	h.Sequence.ObserveLate(r.Reported.Instance, r.Reported.Seq)
 	return args{[]byte(r.ID), heard, h.Pulse()}
 }
 
 // storedMachine holds the stored fields that are not part of machine.Row.
 type storedMachine struct {
-	ledger.Hot
+	kvstore.Hot
 	revision int64
 }
 
@@ -82,13 +82,13 @@ func (t *tx) machinesWhere(where string, in ...any) (rows []*machine.Row, err er
 	var uses [3][]int64
 
 	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.lastRead
-	for _, kind := range ledger.MaterialKinds {
+	for _, kind := range kvstore.MaterialKinds {
 		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundSQL("'"+kind+"'") + `)`
 	}
 
 	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
 	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {
-		r, _, err := ledger.DecodeMachine(string(id), record)
+		r, _, err := kvstore.DecodeMachine(string(id), record)
 		if err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func (t *tx) writeMachine(r *machine.Row) *pgx.QueuedQuery {
 func (t *tx) AddMachine(r *machine.Row) {
 	t.execLocked(machineTable.insertSQL(), machineValues(r)...)
 	t.execLocked(seenTable.insertSQL(), seenValues(r, 0)...)
-	t.Put(ledger.Installations, []byte(r.Installation.Hex()), []byte(r.ID))
+	t.Put(kvstore.Installations, []byte(r.Installation.Hex()), []byte(r.ID))
 	t.plane.machines++
 }
 

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // Stats implements store.Maintenance. While the database is unavailable, it returns the last known counts.
@@ -32,7 +32,7 @@ func (s *Store) Stats() store.Stats {
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
 			(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
-			args{ledger.Persons, ledger.Tokens}, args{&n.Machines, &n.Tombstones, &n.AuditBytes, &n.AuditEntries, &n.Persons, &n.Tokens}, nil)
+			args{kvstore.Persons, kvstore.Tokens}, args{&n.Machines, &n.Tombstones, &n.AuditBytes, &n.AuditEntries, &n.Persons, &n.Tokens}, nil)
 	}
 	if err == nil && now.Sub(sized).Abs() > time.Minute {
 		s.query(ctx, `SELECT pg_database_size(current_database())`, nil, args{&n.SizeBytes}, nil) // not every database has this function
@@ -63,48 +63,48 @@ func (s *Store) expire(ctx context.Context, now time.Time) {
 	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.Retention)))
 
 	for n := int64(pruneGroup); n == pruneGroup; {
-		n, _ = ledger.RunWithResult(ctx, s.update, func(t *tx) (int64, error) {
+		n, _ = kvstore.RunWithResult(ctx, s.update, func(t *tx) (int64, error) {
 			var ids [][]byte
 			t.query(
 				`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
-				args{micros(now.Add(-ledger.TombstoneTTL)), pruneGroup}, args{&ids}, nil)
+				args{micros(now.Add(-kvstore.TombstoneTTL)), pruneGroup}, args{&ids}, nil)
 			t.execLocked(`DELETE FROM machine WHERE id = ANY($1)`, ids)
 			t.execLocked(`DELETE FROM seen WHERE id = ANY($1)`, ids)
-			t.execLocked(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, ledger.MaterialKinds)
+			t.execLocked(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, kvstore.MaterialKinds)
 			t.plane.tombstones -= int64(len(ids))
 			return int64(len(ids)), nil
 		})
 	}
 }
 
-// Dump implements ledger.Dump. It reads a snapshot, so it does not block any replica.
-func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
+// Dump implements kvstore.Dump. It reads a snapshot, so it does not block any replica.
+func (s *Store) Dump(ctx context.Context, f func(kvstore.Item) error) error {
 	return s.run(ctx, dumping, func(t *tx) error {
 		e, _ := t.readEpoch()
 		if t.err != nil {
 			return t.err
 		}
 
-		err := ledger.DumpFacts(t, uint64(e.alive), f)
-		var item ledger.Item
+		err := kvstore.DumpFacts(t, uint64(e.alive), f)
+		var item kvstore.Item
 		var seq uint64
 
-		dump := func(table ledger.Table, sql string, in, out args) {
-			if item = (ledger.Item{Table: table}); err != nil {
+		dump := func(table kvstore.Table, sql string, in, out args) {
+			if item = (kvstore.Item{Table: table}); err != nil {
 				return
 			}
 			err = t.query(sql+` ORDER BY 1`, in, out, func() error {
-				if table == ledger.Audit {
-					item.Key = ledger.SeqKey(seq)
+				if table == kvstore.Audit {
+					item.Key = kvstore.SeqKey(seq)
 				}
 				return f(item)
 			})
 		}
 
-		dump(ledger.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
-		dump(ledger.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.LastCheckIn})
-		dump(ledger.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
-		for _, table := range ledger.Tables {
+		dump(kvstore.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
+		dump(kvstore.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.LastCheckIn})
+		dump(kvstore.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
+		for _, table := range kvstore.Tables {
 			dump(table, `SELECT key, value FROM record WHERE kind = $1`, args{table}, args{&item.Key, &item.Value})
 		}
 
@@ -175,7 +175,7 @@ func (t *tx) verify(say func(string, ...any)) error {
 	}
 
 	t.query(`SELECT id, record, turn IS NOT NULL, waiting + claimed, `+machineColumns+` FROM machine LEFT JOIN seen USING (id)`, nil, out, func() error {
-		r, _, err := ledger.DecodeMachine(string(id), record)
+		r, _, err := kvstore.DecodeMachine(string(id), record)
 		if err != nil {
 			say("machine: %s", err)
 			return nil
@@ -204,13 +204,13 @@ func (t *tx) verify(say func(string, ...any)) error {
 	if p := t.plane; p.machines != machines || p.tombstones != tombstones {
 		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machines, p.tombstones, machines, tombstones)
 	}
-	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{ledger.OpenOrders}, args{&n}, nil); n != queued {
+	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{kvstore.OpenOrders}, args{&n}, nil); n != queued {
 		say("the per-machine counts add up to %d unfinished orders, but the queues have %d", queued, n)
 	}
 
 	last := audit.Genesis
 	t.query(`SELECT entry FROM audit ORDER BY seq DESC LIMIT 1`, nil, args{&record}, func() error {
-		e, err := ledger.DecodeEntry(record)
+		e, err := kvstore.DecodeEntry(record)
 		last = audit.Head(e)
 		return err
 	})

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/order"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // State says whether a database holds a plane. Replicas serve a database only in the state "live".
@@ -64,8 +64,8 @@ func Connect(dsn secret.Text, origin string) (*Database, error) {
 // Close closes the connections.
 func (d *Database) Close() { d.s.disconnect() }
 
-// Dump implements ledger.Dump.
-func (d *Database) Dump(ctx context.Context, f func(ledger.Item) error) error {
+// Dump implements kvstore.Dump.
+func (d *Database) Dump(ctx context.Context, f func(kvstore.Item) error) error {
 	return d.s.Dump(ctx, f)
 }
 
@@ -117,7 +117,7 @@ var loading = txMode{begin: beginWrite, takesLock: true, timeout: 2 * time.Minut
 
 // Load replaces the content of the database with a dump. The database must be in the state "arriving", with
 // the given token.
-func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) error {
+func (d *Database) Load(ctx context.Context, token string, from kvstore.Dump) error {
 	mine := Status{Arriving, token}
 	err := d.runInStatus(ctx, loading, mine, func(t *tx) error {
 		t.plane = planeRow{Status: mine, head: audit.Genesis}
@@ -133,7 +133,7 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	}
 
 	var done loader
-	err = from.InGroups(ctx, func(group []ledger.Item) error {
+	err = from.InGroups(ctx, func(group []kvstore.Item) error {
 		before := done
 		return d.runInStatus(ctx, loading, mine, func(t *tx) error {
 			done = before
@@ -159,7 +159,7 @@ type loader struct {
 	queue   []order.QueueEntry
 }
 
-func (l *loader) load(t *tx, group []ledger.Item) error {
+func (l *loader) load(t *tx, group []kvstore.Item) error {
 	rows, usage := map[table][]args{}, map[string]int64{}
 	queues := map[string][]order.QueueEntry{}
 	var stopping [][]byte // machines that have a stop to fetch
@@ -170,18 +170,18 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		if err := t.loadItem(item, add); err != nil {
 			return err
 		}
-		if item.Table == ledger.OrderStops {
+		if item.Table == kvstore.OrderStops {
 			stopping = append(stopping, item.Key[:max(0, len(item.Key)-8)])
 		}
-		if item.Table == ledger.Recalls {
+		if item.Table == kvstore.Recalls {
 			recalled = append(recalled, item.Key[:max(0, len(item.Key)-8)])
 		}
 
-		if item.Table != ledger.OpenOrders {
+		if item.Table != kvstore.OpenOrders {
 			continue
 		}
 
-		id, e, err := ledger.DecodeOpenOrder(item.Key, item.Value)
+		id, e, err := kvstore.DecodeOpenOrder(item.Key, item.Value)
 		if err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	}
 
 	for id, queue := range queues {
-		t.SetQueueSummary(id, ledger.SummarizeQueue(queue))
+		t.SetQueueSummary(id, kvstore.SummarizeQueue(queue))
 	}
 
 	t.execLocked(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
@@ -217,20 +217,20 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 }
 
 // loadItem converts an item to table rows, calls add() for each row, and updates the totals.
-func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
+func (t *tx) loadItem(item kvstore.Item, add func(table, args)) error {
 	switch key := string(item.Key); {
-	case item.Table == ledger.Facts && key == ledger.FactAlive:
+	case item.Table == kvstore.Facts && key == kvstore.FactAlive:
 		t.exec(`UPDATE epoch SET beat = 0, opened = 0, down = 0, alive = $1`, binary.BigEndian.Uint64(item.Value))
-	case item.Table == ledger.Facts && key != ledger.FactPruned:
-		t.SetCounter(ledger.Table(key), binary.BigEndian.Uint64(item.Value))
-	case item.Table == ledger.Audit:
-		e, err := ledger.DecodeEntry(item.Value)
+	case item.Table == kvstore.Facts && key != kvstore.FactPruned:
+		t.SetCounter(kvstore.Table(key), binary.BigEndian.Uint64(item.Value))
+	case item.Table == kvstore.Audit:
+		e, err := kvstore.DecodeEntry(item.Value)
 		if err != nil {
 			return err
 		}
 		add(auditTable, t.nextEntry(e, item.Value))
-	case item.Table == ledger.Machines:
-		r, _, err := ledger.DecodeMachine(key, item.Value)
+	case item.Table == kvstore.Machines:
+		r, _, err := kvstore.DecodeMachine(key, item.Value)
 		if err != nil {
 			return err
 		}
@@ -239,8 +239,8 @@ func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
 		}
 		add(machineTable, machineValues(r))
 		add(seenTable, seenValues(r, item.LastCheckIn))
-	case item.Table == ledger.Requests:
-		w, err := ledger.DecodeRequest(item.Key, item.Value)
+	case item.Table == kvstore.Requests:
+		w, err := kvstore.DecodeRequest(item.Key, item.Value)
 		if err != nil {
 			return err
 		}

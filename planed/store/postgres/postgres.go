@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/clockjump"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // Options configures Open. The zero value suits a plane in normal operation.
@@ -46,7 +46,7 @@ func (o *Options) timeoutFor(d time.Duration) time.Duration {
 
 // Store is a store.Store in a PostgreSQL database.
 type Store struct {
-	*ledger.Core
+	*kvstore.Core
 	opts        Options
 	pool        *pgxpool.Pool
 	checkInPool *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
@@ -86,7 +86,7 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	}
 
 	s := &Store{opts: opts, stop: func() {}}
-	s.Core = ledger.New(backend{s})
+	s.Core = kvstore.New(backend{s})
 	s.status.auditChanged = make(chan struct{})
 	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
 		c.MaxConns = 8

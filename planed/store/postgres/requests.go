@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // The request table holds two queues (see package enroll). In a request for readmission, the "installation" column has a
@@ -28,7 +28,7 @@ func requestValues(w *enroll.PendingRequest) args {
 		installation = readmissionPrefix + installation
 	}
 	return args{[]byte(w.Code.Hex()), []byte(installation), []byte(w.Poll.Hex()), w.From[:], micros(w.LastPollAt), micros(w.ExpiresAt),
-		ledger.EncodeRequest(w.Request)}
+		kvstore.EncodeRequest(w.Request)}
 }
 
 // networkLabels maps each client network to a random label, so that nothing derived from an IP address reaches the
@@ -73,7 +73,7 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.PendingReque
 
 	return s.run(ctx, writing, func(t *tx) error {
 		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
-		t.exec(setCounter, ledger.Requests, 0) // lock this row, so that only one replica adds requests at a time
+		t.exec(setCounter, kvstore.Requests, 0) // lock this row, so that only one replica adds requests at a time
 		var pending, again int64
 		t.query(`SELECT count(*) FILTER (WHERE NOT `+isReadmission+`), count(*) FILTER (WHERE `+isReadmission+`) FROM request`,
 			nil, args{&pending, &again}, nil)
@@ -188,7 +188,7 @@ func (s *Store) pendingRequests(ctx context.Context, readmissions bool, now time
 		requests = nil
 		var code, record []byte
 		return t.query(query, args{micros(now), readmissions}, args{&code, &record}, func() error {
-			w, err := ledger.DecodeRequest(code, record)
+			w, err := kvstore.DecodeRequest(code, record)
 			if err == nil {
 				requests = append(requests, w.Request)
 			}
@@ -203,7 +203,7 @@ func (t *tx) PinEnrollment(code secret.Digest, now time.Time) (w *enroll.Pending
 	var record []byte
 	t.err = t.query(`UPDATE request SET looked = true WHERE code = $1 AND expires > $2 RETURNING record`,
 		args{key, micros(now)}, args{&record}, func() (err error) {
-			w, err = ledger.DecodeRequest(key, record)
+			w, err = kvstore.DecodeRequest(key, record)
 			return err
 		})
 	return w

@@ -11,7 +11,7 @@ import (
 
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/kvstore"
 )
 
 // useBuffer buffers the use counts for retiring material until the next flush. For each kind of material, it
@@ -43,7 +43,7 @@ func (u *useBuffer) addLazyWrites(notes []queuedLazyWrite) {
 	for _, n := range notes {
 		for i, used := range n.lazy.UsedRetiring {
 			if used {
-				u.add(useKey{kind: ledger.MaterialKinds[i], subject: n.id}, 1, n.at)
+				u.add(useKey{kind: kvstore.MaterialKinds[i], subject: n.id}, 1, n.at)
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 // ResetUses increments the round number, which invalidates the existing counts. Deleting a row for each machine
 // would hold the lock too long. Unflushed uses are added to the new round, which at worst delays the rotation.
 func (t *tx) ResetUses(kind string) error {
-	name := ledger.Table("round:" + kind)
+	name := kvstore.Table("round:" + kind)
 	t.SetCounter(name, t.Counter(name)+1)
 	return t.err
 }
@@ -114,7 +114,7 @@ func roundSQL(kind string) string {
 
 // versionColumn returns the column in the "machine" table that holds the given material's version.
 func versionColumn(kind string) string {
-	return []string{"gate", "url", "trust"}[max(0, slices.Index(ledger.MaterialKinds, kind))]
+	return []string{"gate", "url", "trust"}[max(0, slices.Index(kvstore.MaterialKinds, kind))]
 }
 
 // TallyMachines implements rotation.Store.
@@ -135,7 +135,7 @@ func (s *Store) TallyMachines(ctx context.Context, kind string, moved func(int64
 	err = s.slowQuery(ctx, `SELECT `+versionColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
 		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+roundSQL("$1")+`
 		WHERE deleted_at = 0 GROUP BY 1, 2`, args{kind, ids}, args{&version, &left, &machines, &count, &last}, func() error {
-		ledger.AddToTally(&n, machines, moved(version), machine.RetiringUses{Count: count, LastAt: timeOf(last)}, func() bool { return left })
+		kvstore.AddToTally(&n, machines, moved(version), machine.RetiringUses{Count: count, LastAt: timeOf(last)}, func() bool { return left })
 		return nil
 	})
 

@@ -1,0 +1,139 @@
+package kvstore
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/history"
+	"fleet.example/fleet/planed/machine"
+)
+
+const (
+	// planeHistoryKey is the key of the plane's own record in Histories.
+	planeHistoryKey = "plane"
+	// eventsSoftLimit is the size from which an answer takes no further machine.
+	eventsSoftLimit = 2000
+)
+
+// historyOf treats a damaged record as empty, because the history must never make a check-in fail.
+func historyOf(t Reader, key string) history.Log {
+	log, _, _ := get[history.Log](t, Histories, key)
+	return log
+}
+
+// changeHistory writes only if the record changes.
+func (t *tx) changeHistory(key string, change func(*history.Log)) {
+	log := historyOf(t, key)
+	before := mustJSON(log)
+	change(&log)
+	if after := mustJSON(log); !slices.Equal(before, after) {
+		t.Put(Histories, []byte(key), after)
+	}
+}
+
+func (t *tx) recordReport(r *machine.Row, before history.Report, now time.Time) {
+	if after := history.ReportOf(r); before.Differs(after) {
+		t.changeHistory(r.ID, func(log *history.Log) { log.RecordReport(before, after, now) })
+	}
+}
+
+// rowsWithHistories returns the machines that are not deleted, and prefetches their histories.
+func rowsWithHistories(t Reader, ids []string) (map[string]*machine.Row, error) {
+	var keys [][]byte
+	for _, id := range ids {
+		keys = append(keys, []byte(id))
+	}
+	t.PrefetchKeys(Histories, keys)
+	rows, err := t.Machines(ids)
+	maps.DeleteFunc(rows, func(_ string, r *machine.Row) bool { return r.Deleted != nil })
+	return rows, err
+}
+
+// RecordPresence implements store.Events.
+func (s *Core) RecordPresence(ctx context.Context, seen []history.PresenceObservation) error {
+	var ids []string
+	for _, p := range seen {
+		ids = append(ids, p.Machine)
+	}
+
+	return s.update(ctx, func(t *tx) error {
+		rows, err := rowsWithHistories(t, ids)
+		if err != nil {
+			return err
+		}
+		for _, p := range seen {
+			if rows[p.Machine] != nil {
+				t.changeHistory(p.Machine, func(log *history.Log) { log.RecordPresence(p) })
+			}
+		}
+		return nil
+	})
+}
+
+// RecordStart implements store.Events.
+func (s *Core) RecordStart(ctx context.Context, outage machine.Epoch, now time.Time) error {
+	return s.update(ctx, func(t *tx) error {
+		t.changeHistory(planeHistoryKey, func(log *history.Log) { log.RecordPlaneStart(outage, now) })
+		return nil
+	})
+}
+
+// OpenAbsences implements store.Events.
+func (s *Core) OpenAbsences(ctx context.Context) (map[string]time.Time, error) {
+	return view(ctx, s, func(t Reader) (map[string]time.Time, error) {
+		open := map[string]time.Time{}
+		err := eachContaining(t, Histories, []byte(`"open":true`), func(id string, log history.Log) error {
+			if since := log.AbsentSince(); !since.IsZero() {
+				open[id] = since
+			}
+			return nil
+		})
+		return open, err
+	})
+}
+
+// Events implements store.Events.
+func (s *Core) Events(ctx context.Context, ids []string, since, now time.Time) (wire.Events, error) {
+	return view(ctx, s, func(t Reader) (wire.Events, error) {
+		doc := wire.Events{Schema: wire.SchemaEvents, DroppedUntil: map[string]wire.Time{}, Events: []wire.Event{}}
+		plane := historyOf(t, planeHistoryKey)
+		if plane.Began != 0 {
+			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
+		}
+
+		doc.Events = append(doc.Events, plane.Events(wire.MachineSortKey{}, since, now)...)
+		for group := range slices.Chunk(ids, 50) {
+			rows, err := rowsWithHistories(t, group)
+			if err != nil {
+				return doc, err
+			}
+
+			for _, id := range group {
+				if r := rows[id]; r != nil {
+					addHistory(&doc, r, historyOf(t, id), since, now)
+				}
+				doc.MachinesCovered++
+				if len(doc.Events) >= eventsSoftLimit {
+					doc.Sort()
+					return doc, nil
+				}
+			}
+		}
+
+		doc.Sort()
+		return doc, nil
+	})
+}
+
+func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
+	present := history.ReportOf(r)
+	log.DropStalePeriods(present)
+	log.OpenMissingPeriods(present, r.LastCheckIn)
+	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
+	if log.Dropped > max(0, since.Unix()) {
+		doc.DroppedUntil[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
+	}
+}

@@ -1,0 +1,192 @@
+package kvstore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// filterUnresolved applies store.OrderFilter.Unresolved to failed orders.
+func filterUnresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.Resolved || !o.NeedsAttention(now) })
+	if len(failed) == 0 {
+		return nil, nil
+	}
+
+	rows, err := t.Machines(machinesOf(failed))
+	if err != nil {
+		return nil, err
+	}
+
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.OutdatedOn(rows[o.Machine]) })
+	var versions [][]byte
+	for _, o := range failed {
+		if o.Extra.Release != nil {
+			versions = append(versions, versionKey(o.Extra))
+		}
+	}
+
+	prefetchTargets(t, ReleaseOrders, versions)
+	for _, o := range failed {
+		latest, err := latestAttempt(t, o)
+		if err != nil {
+			return nil, err
+		}
+		if latest == nil || (latest.Number != o.Number && (latest.Succeeded() || latest.NeedsAttention(now))) {
+			continue
+		}
+		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
+		open = append(open, o)
+	}
+
+	return open, nil
+}
+
+// latestAttempt returns the last order that has tried the same work on the machine, which can be o itself. It returns nil if
+// the machine no longer needs the order's version, or if the record of the last attempt is deleted.
+func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
+	if o.Extra.Release == nil {
+		if o.Extra.Retried {
+			return currentOrder(t, o.Extra.BatchNumber, o.Machine)
+		}
+		return o, nil
+	}
+
+	number := t.Get(ReleaseOrders, versionKey(o.Extra))
+	if number == nil {
+		return nil, nil
+	}
+
+	latest, err := orderAt(t, number)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, nil
+	}
+
+	return latest, err
+}
+
+// resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
+// that a batch corrects (see wire.IsCorrectionOf). Any submitter can claim either, so a limited person's order resolves nothing of others.
+func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
+	person, _, err := get[personRecord](t, Persons, success.Extra.EffectivePerson(success.Submitter))
+	if err != nil {
+		return err
+	}
+
+	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+	if err != nil {
+		return err
+	}
+
+	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
+	for _, o := range earlier {
+		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
+		updates := o.UpdatesAgentOrMembers() && o.Extra.Kind == success.Extra.Kind
+		unresolved := (o.Failed(now) || o.IsVoided()) && !o.Extra.Resolved
+		if counts && (updates || wire.IsCorrectionOf(success.Extra.Batch, o.Extra.Batch)) && unresolved {
+			o.Extra.Resolved = true
+			t.putRecords(o)
+		}
+	}
+
+	return err
+}
+
+// resolveEarlierRuns resolves the failures of a recurring job on the machine where it has now succeeded. It stops at the job's
+// previous success, which has resolved the rest, so that a frequent job does not read its whole history each time.
+func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
+	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+	if err != nil {
+		return err
+	}
+
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number })
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+
+	for page := range slices.Chunk(numbers, minCandidates) {
+		earlier, err := ordersAt(t, page)
+		if err != nil {
+			return err
+		}
+
+		reachedSuccess := false
+		for _, o := range earlier {
+			if !o.IsSameJob(success) {
+				continue
+			}
+			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFiles)
+			if o.NeedsAttention(now) && !o.Extra.Resolved {
+				o.Extra.Resolved = true
+				t.putRecords(o)
+			}
+		}
+
+		if reachedSuccess {
+			break
+		}
+	}
+
+	return nil
+}
+
+// DismissOrders implements store.Orders.
+func (s *Core) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.Requester, now time.Time) (count int, _ error) {
+	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: cleanupGroupSize, Now: now}
+	for {
+		page, next, err := s.Orders(ctx, filter, by)
+		if err != nil {
+			return count, err
+		}
+
+		var numbers []uint64
+		for _, o := range page {
+			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.Batch) {
+				numbers = append(numbers, o.Number)
+			}
+		}
+
+		if len(numbers) > 0 {
+			n, err := updateWithResult(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
+			if err != nil {
+				return count, err
+			}
+			count += n
+		}
+
+		if next == 0 {
+			return count, nil
+		}
+		filter.Before = next
+	}
+}
+
+// dismiss reads the orders again, because they can have changed since the search.
+func (t *tx) dismiss(numbers []uint64, by machine.Requester, now time.Time) (int, error) {
+	by, err := t.verifyCaller(by)
+	if err != nil {
+		return 0, err
+	}
+
+	orders, err := ordersAt(t, numbers)
+	if err != nil {
+		return 0, err
+	}
+
+	var events []audit.Event
+	for _, o := range orders {
+		if o.VisibleTo(by) && o.NeedsAttention(now) && !o.Extra.Resolved {
+			events = append(events, o.Dismiss(by, now))
+			t.putRecords(o)
+		}
+	}
+
+	return len(events), t.Append(events...)
+}

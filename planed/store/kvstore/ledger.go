@@ -1,0 +1,203 @@
+// Package kvstore holds the transactions and the record formats that all stores share. Each rule about
+// credentials, persons, sessions, approvals, orders and logs is therefore written once, and moving a plane to
+// another store only requires copying records.
+//
+// A store provides a Backend and embeds a Core. The rules hold if the backend runs updates as if they were
+// serialized. An operation validates before it writes, so a refused operation changes nothing. An operation has
+// no effect outside its transaction, so a backend can run it again.
+//
+// The package must not know about files or SQL.
+package kvstore
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+)
+
+// Backend is what a Core needs from a store. If a read or write fails, the backend returns that failure and
+// ignores the result of the callback. A record that could not be read is therefore never taken for a missing
+// one.
+type Backend interface {
+	// View calls f at most once, with a consistent snapshot.
+	View(ctx context.Context, f func(Reader) error) error
+	// ViewMachine is like View, but is meant for requests from machines.
+	ViewMachine(ctx context.Context, f func(Reader) error) error
+	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
+	// still run after Update has returned an error.
+	Update(ctx context.Context, f func(Tx) error) error
+	// UpdateMachine is like Update, but is meant for operations that usually write only one machine's row.
+	UpdateMachine(ctx context.Context, f func(Tx) error) error
+	// UpdateHot lets f read and change a machine's Hot value, and records the LazyWrite that f returns. For an unknown
+	// machine, f gets the zero value. f can run several times, but not after UpdateHot has returned.
+	UpdateHot(ctx context.Context, id string, at time.Time, f func(*Hot) LazyWrite) error
+	Epoch() machine.Epoch
+}
+
+// Range selects records for Reader.Scan. The zero value selects all, in ascending order of their keys.
+type Range struct {
+	Prefix []byte // selects the keys with this prefix
+	Before []byte // selects the keys below this one, in descending order; cannot be combined with Prefix
+	Hint   []byte // the store may skip values that do not contain this text
+}
+
+// Reader reads records. Keys and values are valid until the transaction ends.
+type Reader interface {
+	// Get returns nil if there is no such record.
+	Get(table Table, key []byte) []byte
+	// Scan calls f for each record in the range, until f returns an error. f must not change the table.
+	Scan(table Table, r Range, f func(key, value []byte) error) error
+	// Machine returns a row or a tombstone, or else store.ErrNotFound.
+	Machine(id string) (*machine.Row, error)
+	// RenewedAt returns the time that Tx.SetRenewedAt recorded.
+	RenewedAt(number uint64) time.Time
+	// Machines returns the rows and tombstones with these IDs. They cannot be passed to Tx.PutMachine.
+	Machines(ids []string) (map[string]*machine.Row, error)
+
+	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of RenewedAt, so that a store can read
+	// many records in one round trip. They change no result.
+	PrefetchKeys(table Table, keys [][]byte)
+	PrefetchPrefixes(table Table, prefixes [][]byte)
+	PrefetchRenewals(numbers []uint64)
+}
+
+// Tx is a transaction. Callers can ignore the errors of writes, because the backend checks them too.
+type Tx interface {
+	Reader
+	Put(table Table, key, value []byte) error
+	Delete(table Table, key []byte) error
+	// Counter returns the table's counter, which starts at 0.
+	Counter(table Table) uint64
+	SetCounter(table Table, n uint64)
+	// Append adds entries to the audit log.
+	Append(events ...audit.Event) error
+
+	// AddMachine writes the row of a new machine, and its record in Installations.
+	AddMachine(r *machine.Row)
+	// PutMachine, IsOutOfOrder and WriteLazily must be called for the row that Reader.Machine returned most recently. IsOutOfOrder
+	// reports whether a check-in arrived out of order (see machine.Sequence).
+	PutMachine(r *machine.Row)
+	IsOutOfOrder(id string, mark wire.CheckHeader) bool
+	WriteLazily(id string, lazy LazyWrite, at time.Time)
+	// CountDeletion records that a row became a tombstone.
+	CountDeletion()
+	// OwnsMachines reports whether a person owns a machine that is not deleted.
+	OwnsMachines(person string) (bool, error)
+	// ResetUses resets the use counts for one kind of material.
+	ResetUses(kind string) error
+
+	// SetQueueSummary sets Hot.Orders.
+	SetQueueSummary(machine string, q QueueSummary)
+	// AdjustUsage adjusts the total size of the submitter's unfinished orders by size, which can be negative.
+	AdjustUsage(submitter string, size int64)
+	Usage(submitter string) order.Usage
+	// SetRenewedAt records when the machine last confirmed that it holds an order. The zero time removes the record.
+	SetRenewedAt(number uint64, at time.Time)
+
+	// PinEnrollment returns the request for approval with this code, or nil. From then on, the request cannot be
+	// evicted: it stays until it is decided or expires.
+	PinEnrollment(code secret.Digest, now time.Time) *enroll.PendingRequest
+	// RemoveEnrollment removes a request that a person approved or denied.
+	RemoveEnrollment(r *enroll.PendingRequest)
+}
+
+// Core implements the methods of store.Store that are the same in all stores. It is safe for concurrent use.
+type Core struct {
+	backend   Backend
+	mu        sync.Mutex
+	tokenUses map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
+	// waitLists is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
+	waitLists order.WaitList
+
+	suspects failureCandidates
+}
+
+// New returns the Core of a store.
+func New(b Backend) *Core { return &Core{backend: b, tokenUses: map[string]tokenUse{}} }
+
+// tx is the transaction for one attempt at an operation.
+type tx struct {
+	Tx
+	refund bool        // see transactWithRefund
+	cache  *batchCache // nil until the operation needs a batch: see Core.batchCacheOf
+}
+
+// errStopScan ends a scan early.
+var errStopScan = errors.New("enough")
+
+func (s *Core) update(ctx context.Context, run func(*tx) error) error {
+	_, err := updateWithResult(ctx, s, func(t *tx) (struct{}, error) { return struct{}{}, run(t) })
+	return err
+}
+
+// updateAs is like update, but first checks that the caller's session or token is still valid.
+func (s *Core) updateAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
+	return s.update(ctx, func(t *tx) error {
+		if err := t.checkSessionValid(session); err != nil {
+			return err
+		}
+		return run(t)
+	})
+}
+
+// updateWithResult is like update, for an operation with a result.
+func updateWithResult[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
+	return transact(ctx, s, s.backend.Update, run)
+}
+
+// updateMachine is like updateWithResult, but uses Backend.UpdateMachine.
+func updateMachine[T any](ctx context.Context, s *Core, run func(*tx) (T, error)) (T, error) {
+	return transact(ctx, s, s.backend.UpdateMachine, run)
+}
+
+// transact runs an operation and writes the batches that it has changed. After the commit, it cancels the waiting orders
+// of the batches that have failed in it.
+func transact[T any](ctx context.Context, s *Core, in func(context.Context, func(Tx) error) error, run func(*tx) (T, error)) (T, error) {
+	type outcome struct {
+		value  T
+		failed []*order.Batch
+	}
+
+	out, err := RunWithResult(ctx, in, func(raw Tx) (out outcome, err error) {
+		t := &tx{Tx: raw}
+		out.value, err = run(t)
+		if err != nil || t.cache == nil {
+			return out, err
+		}
+		out.failed = t.cache.failed
+		return out, s.putBatches(t)
+	})
+
+	for _, b := range out.failed {
+		// Ignore the error: the batch is closed, and catchUp cancels the remaining orders later.
+		s.cancelWaitingOrders(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
+	}
+
+	return out.value, err
+}
+
+func view[T any](ctx context.Context, s *Core, run func(Reader) (T, error)) (T, error) {
+	return RunWithResult(ctx, s.backend.View, run)
+}
+
+// RunWithResult runs an operation through a function such as Backend.Update, and returns the operation's result. If the
+// operation is retried, the result comes from the last attempt.
+func RunWithResult[X, T any](ctx context.Context, in func(context.Context, func(X) error) error, run func(X) (T, error)) (T, error) {
+	var out, none T
+	err := in(ctx, func(t X) (err error) {
+		out, err = run(t)
+		return err
+	})
+	if err != nil {
+		return none, err // do not return "out", because the operation may still be running and writing to it
+	}
+	return out, nil
+}

@@ -1,0 +1,285 @@
+package kvstore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// orderScanLimit limits how many orders a listing reads per transaction, because bbolt cannot reuse pages while a
+// read transaction is open.
+const orderScanLimit = 4096
+
+// orderSearch is one call of Core.Orders.
+type orderSearch struct {
+	store.OrderFilter
+	by     machine.Requester
+	found  []*order.Order
+	cursor uint64 // the search goes on below this number; 0 at the beginning and at the end
+
+	suspects []uint64 // set if usesSuspects is true
+}
+
+// usesSuspects reports whether the search is for failures, and has no better index.
+func (q *orderSearch) usesSuspects() bool { return q.Failed && q.Machine == "" && q.Batch == "" }
+
+// Orders implements store.Orders.
+func (s *Core) Orders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, err error) {
+	all, next, stale, err := s.findOrders(ctx, f, by)
+	if err != nil || !s.catchUpAll(ctx, stale, f.Now) {
+		return all, next, err
+	}
+	all, next, _, err = s.findOrders(ctx, f, by)
+	return all, next, err
+}
+
+// findOrders also returns the batches that need catchUp.
+func (s *Core) findOrders(ctx context.Context, f store.OrderFilter, by machine.Requester) (all []*order.Order, next uint64, stale []uint64, err error) {
+	f.Failed = f.Failed || f.Unresolved
+	f.IncludeMissingFiles = f.IncludeMissingFiles || f.Unresolved
+	q := &orderSearch{OrderFilter: f, by: by, cursor: f.Before}
+	if q.usesSuspects() {
+		isFirstPage := f.Before == 0
+		if q.suspects, err = s.suspects.current(ctx, s.backend, isFirstPage); err != nil {
+			return nil, 0, nil, err
+		}
+	}
+
+	for more := true; more; more = q.cursor != 0 && len(q.found) < f.Limit {
+		if err := ctx.Err(); err != nil {
+			return nil, 0, nil, err
+		}
+
+		err := s.backend.View(ctx, func(t Reader) error {
+			page, err := q.nextPage(t)
+			if err != nil {
+				return err
+			}
+			b := s.newBatchCache(t)
+			err = b.fillViewFields(page, f.Now)
+			stale = append(stale, b.staleBatches()...)
+			return err
+		})
+		if err != nil {
+			return nil, 0, nil, err
+		}
+	}
+
+	return q.found, q.cursor, stale, nil
+}
+
+// nextPage searches a limited number of records, and returns the orders that it has added to q.found.
+func (q *orderSearch) nextPage(t Reader) (page []*order.Order, err error) {
+	if q.by, err = withJoinTime(t, q.by); err != nil {
+		return nil, err
+	}
+	if page, err = q.candidates(t); err != nil {
+		return nil, err
+	}
+	if page, err = q.filterCandidates(t, page); err != nil {
+		return nil, err
+	}
+
+	if remaining := q.Limit - len(q.found); len(page) > remaining {
+		q.cursor = page[remaining].Number + 1
+		page = page[:remaining]
+	}
+
+	q.found = append(q.found, page...)
+	return page, nil
+}
+
+// candidates returns the next orders whose own records match the filter. They lack their extra fields.
+func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
+	own := []byte(`"` + q.by.Person + `"`)
+	enough := max(q.Limit-len(q.found), minCandidates)
+	read := 0
+	err = q.olderOrders(t, func(k, v []byte) error {
+		if len(page) == enough || read == orderScanLimit {
+			return errStopScan
+		}
+
+		read++
+		q.cursor = binary.BigEndian.Uint64(k)
+
+		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
+		// match the filter.
+		if v == nil || !bytes.Contains(v, []byte(q.ID)) {
+			return nil
+		}
+
+		foreign := !q.by.ManagesAll() && !bytes.Contains(v, own)
+		if foreign || (q.Failed && isPlainSuccess(v)) {
+			return nil
+		}
+
+		o, err := decodeOrder(k, v)
+		if err != nil {
+			return err
+		}
+
+		if o.SubmittedAt.Before(q.Since) {
+			q.cursor = 0
+			return errStopScan
+		}
+
+		if q.matches(o) {
+			page = append(page, o)
+		}
+
+		return nil
+	})
+	if errors.Is(err, errStopScan) {
+		return page, nil
+	}
+
+	q.cursor = 0
+	return page, err
+}
+
+// isPlainSuccess reports whether the raw JSON of an order shows that nothing has gone wrong.
+func isPlainSuccess(record []byte) bool {
+	return bytes.Contains(record, []byte(`"exit":0`)) && !bytes.Contains(record, []byte(`"lacks_files"`))
+}
+
+// minCandidates keeps the steps of a search large even if its page is nearly full, because filterCandidates may drop most
+// candidates.
+const minCandidates = 64
+
+func (q *orderSearch) matches(o *order.Order) bool {
+	allows := func(want, have string) bool { return want == "" || want == have }
+	failed := o.Failed(q.Now) || (q.IncludeMissingFiles && o.LacksFiles) || (q.Unresolved && o.IsVoided())
+	return allows(q.Machine, o.Machine) && allows(q.ID, o.OriginalID()) && allows(q.State, o.StateAt(q.Now)) &&
+		(!q.Failed || failed) &&
+		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
+}
+
+// filterCandidates attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
+func (q *orderSearch) filterCandidates(t Reader, page []*order.Order) (kept []*order.Order, err error) {
+	var keys, retried [][]byte
+	for _, o := range page {
+		keys = append(keys, SeqKey(o.Number))
+	}
+
+	t.PrefetchKeys(OrderExtras, keys)
+	for _, o := range page {
+		extra, err := extraAt(t, o.Number)
+		if err != nil {
+			return nil, err
+		}
+		o.AttachExtra(extra)
+		if q.Failed && extra.Retried {
+			retried = append(retried, batchOrderKey(extra.BatchNumber, o.Machine))
+		}
+	}
+
+	prefetchTargets(t, BatchOrders, retried)
+	for _, o := range page {
+		if q.Failed && o.Extra.Retried {
+			current, err := currentOrder(t, o.Extra.BatchNumber, o.Machine)
+			if err != nil {
+				return nil, err
+			}
+			if current != nil && current.Succeeded() {
+				continue
+			}
+		}
+
+		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
+		isStartedRelay := o.Extra.Relay && !o.StartedAt.IsZero()
+		if named && o.VisibleTo(q.by) && (!q.Relays || isStartedRelay) {
+			kept = append(kept, o)
+		}
+	}
+
+	if q.Unresolved {
+		return filterUnresolved(t, kept, q.Now)
+	}
+
+	return kept, nil
+}
+
+// olderOrders calls f for the records below q.cursor that can match the filter, newest first. The value is nil if an index
+// names an order that was deleted.
+func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) error {
+	before := cmp.Or(q.cursor, math.MaxUint64)
+	if q.Machine == "" && q.Batch == "" && !q.usesSuspects() {
+		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
+	}
+
+	numbers, err := q.indexedNumbers(t)
+	if err != nil {
+		return err
+	}
+
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= before })
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+
+	for keys := range slices.Chunk(numberKeys(numbers), orderPage) {
+		t.PrefetchKeys(Orders, keys)
+		for _, key := range keys {
+			if err := f(key, t.Get(Orders, key)); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// indexedNumbers returns the numbers of the orders of the filter's batch or machine, or of the suspects.
+func (q *orderSearch) indexedNumbers(t Reader) ([]uint64, error) {
+	switch {
+	case q.usesSuspects():
+		return slices.Clone(q.suspects), nil
+	case q.Batch != "":
+		return ordersOfBatches(t, q.Batch, q.Submitter)
+	case q.ID == "":
+		return numbersUnder(t, OrderIDs, []byte(q.Machine))
+	}
+
+	number := t.Get(OrderIDs, orderKey(q.Machine, q.ID))
+	if number == nil {
+		return nil, nil
+	}
+
+	return []uint64{binary.BigEndian.Uint64(number)}, nil
+}
+
+// numbersUnder returns the numbers that an index has for the keys with this prefix.
+func numbersUnder(t Reader, index Table, prefix []byte) (numbers []uint64, err error) {
+	t.PrefetchPrefixes(index, [][]byte{prefix})
+	err = t.Scan(index, Range{Prefix: prefix}, func(_, v []byte) error {
+		if len(v) != 8 {
+			return fmt.Errorf("a record in the table %s is damaged", index)
+		}
+		numbers = append(numbers, binary.BigEndian.Uint64(v))
+		return nil
+	})
+	return numbers, err
+}
+
+// machinesOf returns the machines of these orders, each once.
+func machinesOf(orders []*order.Order) (ids []string) {
+	for _, o := range orders {
+		ids = append(ids, o.Machine)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// MachinesByID implements store.Orders.
+func (s *Core) MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error) {
+	return view(ctx, s, func(t Reader) (map[string]*machine.Row, error) { return t.Machines(ids) })
+}

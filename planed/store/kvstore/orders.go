@@ -1,0 +1,284 @@
+package kvstore
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// QueueSummary summarizes a machine's order queue, so that the store can answer a check-in without reading the queue.
+type QueueSummary struct {
+	Waiting, Claimed uint16
+	Announce         bool // see order.MayNeedAnnouncement
+}
+
+// SummarizeQueue summarizes a machine's queue.
+func SummarizeQueue(queue []order.QueueEntry) (q QueueSummary) {
+	for _, e := range queue {
+		switch {
+		case !e.Claimed:
+			q.Waiting++
+		case !e.Extra.Relay:
+			q.Claimed++
+		}
+	}
+	q.Announce = order.MayNeedAnnouncement(queue)
+	return q
+}
+
+func orderKey(machine, id string) []byte { return []byte(machine + id) } // unique, because all machine IDs have the same length
+
+func openKey(machine string, number uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte(machine), number)
+}
+
+func decodeOrder(number, v []byte) (*order.Order, error) {
+	o := &order.Order{Number: binary.BigEndian.Uint64(number)}
+	if err := json.Unmarshal(v, o); err != nil {
+		return nil, fmt.Errorf("cannot read order %d: %s", o.Number, err)
+	}
+	return o, nil
+}
+
+func numberKeys(numbers []uint64) [][]byte {
+	keys := make([][]byte, len(numbers))
+	for i, n := range numbers {
+		keys[i] = SeqKey(n)
+	}
+	return keys
+}
+
+// extraAt returns the extra fields of an order. They are zero if it has none.
+func extraAt(t Reader, number uint64) (order.Extra, error) {
+	extra, _, err := get[order.Extra](t, OrderExtras, string(SeqKey(number)))
+	return extra, err
+}
+
+func orderAt(t Reader, number []byte) (*order.Order, error) {
+	v := t.Get(Orders, number)
+	if v == nil {
+		return nil, store.ErrNotFound
+	}
+	o, err := decodeOrder(number, v)
+	if err != nil {
+		return nil, err
+	}
+	extra, err := extraAt(t, o.Number)
+	o.AttachExtra(extra)
+	return o, err
+}
+
+// prefetchOrders prepares calls of orderAt.
+func prefetchOrders(t Reader, keys [][]byte) {
+	t.PrefetchKeys(Orders, keys)
+	t.PrefetchKeys(OrderExtras, keys)
+}
+
+// ordersAt reads orders in a few round trips. It omits those whose records were deleted.
+func ordersAt(t Reader, numbers []uint64) (all []*order.Order, err error) {
+	keys := numberKeys(numbers)
+	prefetchOrders(t, keys)
+	for _, key := range keys {
+		o, err := orderAt(t, key)
+		if errors.Is(err, store.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, o)
+	}
+
+	return all, nil
+}
+
+// prefetchTargets reads the records that an index has for these keys, and prepares calls of orderAt for them.
+func prefetchTargets(t Reader, index Table, keys [][]byte) {
+	t.PrefetchKeys(index, keys)
+	var numbers [][]byte
+	for _, key := range keys {
+		if number := t.Get(index, key); number != nil {
+			numbers = append(numbers, number)
+		}
+	}
+	prefetchOrders(t, numbers)
+}
+
+// orderByID returns the order with this ID, or ErrNotFound.
+func orderByID(t Reader, machine, id string) (*order.Order, error) {
+	number := t.Get(OrderIDs, orderKey(machine, id))
+	if !wire.IsMachineID(machine) || number == nil {
+		return nil, store.ErrNotFound
+	}
+	return orderAt(t, number)
+}
+
+// EachOpenOrder calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
+// the orders of all machines. The entries lack their extra fields.
+func EachOpenOrder(t Reader, machine string, f func(machine string, e order.QueueEntry) error) error {
+	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
+		machine, e, err := DecodeOpenOrder(k, v)
+		if err != nil {
+			return err
+		}
+		return f(machine, e)
+	})
+}
+
+// attachExtras completes entries that EachOpenOrder has read.
+func attachExtras(t Reader, entries []order.QueueEntry) error {
+	t.PrefetchKeys(OrderExtras, entryKeys(entries))
+	for i := range entries {
+		extra, err := extraAt(t, entries[i].Number)
+		if err != nil {
+			return err
+		}
+		entries[i].AttachExtra(extra)
+	}
+	return nil
+}
+
+func entryKeys(entries []order.QueueEntry) [][]byte {
+	keys := make([][]byte, len(entries))
+	for i := range entries {
+		keys[i] = SeqKey(entries[i].Number)
+	}
+	return keys
+}
+
+// QueueOf returns the unfinished orders of a machine with their extra fields, the oldest first.
+func QueueOf(t Reader, machine string) (queue []order.QueueEntry, err error) {
+	err = EachOpenOrder(t, machine, func(_ string, e order.QueueEntry) error {
+		queue = append(queue, e)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return queue, attachExtras(t, queue)
+}
+
+// prefetchQueues prepares calls of QueueOf, and returns the keys of the orders in the queues.
+func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
+	machines = slices.Compact(slices.Sorted(slices.Values(machines)))
+	prefixes := make([][]byte, len(machines))
+	for i, id := range machines {
+		prefixes[i] = []byte(id)
+	}
+
+	t.PrefetchPrefixes(OpenOrders, prefixes)
+	t.PrefetchPrefixes(Recalls, prefixes)
+	for _, id := range machines {
+		err := EachOpenOrder(t, id, func(_ string, e order.QueueEntry) error {
+			keys = append(keys, SeqKey(e.Number))
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	t.PrefetchKeys(OrderExtras, keys)
+	return keys, nil
+}
+
+// refreshQueueSummary updates the summary of a machine's queue. Call it after the last change to that queue.
+func (s *Core) refreshQueueSummary(t *tx, machine string) error {
+	queue, err := QueueOf(t.Tx, machine)
+	if err != nil {
+		return err
+	}
+	queued, err := SummarizeWithRecalls(t.Tx, machine, queue)
+	t.SetQueueSummary(machine, queued)
+	return err
+}
+
+// SummarizeWithRecalls is like SummarizeQueue, but also announces the questions about a machine's former orders.
+func SummarizeWithRecalls(t Reader, machine string, queue []order.QueueEntry) (QueueSummary, error) {
+	queued := SummarizeQueue(queue)
+	asked, err := pendingRecalls(t, machine)
+	queued.Announce = queued.Announce || len(asked) > 0
+	return queued, err
+}
+
+// sealedTable returns the table that has the order's encrypted text.
+func sealedTable(o *order.Order) Table {
+	if o.Extra.NeedsBatches {
+		return HiddenOrders
+	}
+	return SealedOrders
+}
+
+// putRecords writes an order and its extra fields, and nothing that is derived from them.
+func (t *tx) putRecords(o *order.Order) {
+	stored := o.ForStorage()
+	t.Put(Orders, SeqKey(o.Number), mustJSON(stored))
+	t.putExtra(o.Number, stored.Extra)
+}
+
+func (t *tx) putExtra(number uint64, extra order.Extra) {
+	t.Put(OrderExtras, SeqKey(number), mustJSON(extra))
+}
+
+// putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
+// If the order has ended, putOrder deletes the encrypted text.
+func (s *Core) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
+	ofBatch, err := s.batchCacheOf(t).recordOrderChange(o)
+	if err != nil {
+		return err
+	}
+
+	t.putRecords(o)
+	open := openKey(o.Machine, o.Number)
+	was := t.Get(OpenOrders, open) != nil
+	switch {
+	case !o.Ended():
+		entry, _ := o.QueueEntry().MarshalBinary() // never fails
+		t.Put(OpenOrders, open, entry)
+		if !was {
+			t.AdjustUsage(o.Submitter, o.Size)
+		}
+		return t.Append(slices.Concat(events, ofBatch)...)
+	case was:
+		t.Delete(OpenOrders, open)
+		t.AdjustUsage(o.Submitter, -o.Size)
+	}
+
+	t.Delete(sealedTable(o), SeqKey(o.Number))
+	if o.Code == wire.OrderReplaced {
+		t.unlistVersion(o.Number, o.Extra)
+	}
+	if was && (o.MayHaveRun() || needsRecallRecord(o)) {
+		t.Put(Recalls, open, []byte(o.ID))
+	}
+	if o.Extra.Stop == wire.StopSent {
+		t.Delete(OrderStops, open)
+	}
+
+	t.SetRenewedAt(o.Number, time.Time{})
+	return t.Append(slices.Concat(events, ofBatch)...)
+}
+
+// withJoinTime returns the caller with By.CreatedAt filled in.
+func withJoinTime(t Reader, by machine.Requester) (machine.Requester, error) {
+	p, _, err := get[personRecord](t, Persons, by.Person)
+	by.CreatedAt = p.CreatedAt
+	return by, err
+}
+
+// verifyCaller checks that the caller's session or token is still valid, and fills in By.CreatedAt.
+func (t *tx) verifyCaller(by machine.Requester) (machine.Requester, error) {
+	if err := t.checkSessionValid(by.Session); err != nil {
+		return by, err
+	}
+	return withJoinTime(t, by)
+}

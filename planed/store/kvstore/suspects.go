@@ -1,0 +1,162 @@
+package kvstore
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+// failureCandidates lets a search for failures skip the orders that can never be one. Only the first search after a start reads all orders.
+//
+// It is in memory, because older replicas write to the same store and would not maintain a table.
+// Writes of other replicas cannot make it wrong, because order numbers only grow, and a cleared order never changes its result.
+// A database that fails over can go back in time, so failureCandidates
+// begins again after an outage, and if its latest order is no longer the same.
+type failureCandidates struct {
+	mu             sync.Mutex
+	scannedThrough orderStamp // each order up to this one is cleared, deleted or in numbers
+	numbers        []uint64
+	storeOpenedAt  time.Time // see machine.Epoch
+}
+
+// orderStamp tells an order from another order that has got the same number.
+type orderStamp struct {
+	number      uint64
+	submittedAt int64 // in Unix nanoseconds
+}
+
+// scanTimeout limits one update of the suspects.
+const scanTimeout = 2 * time.Minute
+
+// cannotFail reports whether a record is deleted, or shows that its order has not gone wrong and never will.
+func cannotFail(key, record []byte) bool {
+	if record == nil || isPlainSuccess(record) {
+		return true
+	}
+	if !bytes.Contains(record, []byte(`"state":"cancelled"`)) {
+		return false
+	}
+	o, err := decodeOrder(key, record)
+	return err == nil && o.EndedWithoutFailure()
+}
+
+// stampOf returns the zero value for a record that is missing or damaged.
+func stampOf(key, record []byte) orderStamp {
+	o, err := decodeOrder(key, record)
+	if err != nil {
+		return orderStamp{}
+	}
+	return orderStamp{o.Number, o.SubmittedAt.UnixNano()}
+}
+
+// current returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
+func (s *failureCandidates) current(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
+	// If the caller gives up during the first scan, the next caller must not have to begin again.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)
+	defer cancel()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err := s.resetIfStale(ctx, backend); err != nil {
+		return nil, err
+	}
+
+	if recheck {
+		if err := s.dropCleared(ctx, backend); err != nil {
+			return nil, err
+		}
+	}
+
+	err := s.addNew(ctx, backend)
+	return slices.Clone(s.numbers), err
+}
+
+func (s *failureCandidates) resetIfStale(ctx context.Context, backend Backend) error {
+	key := SeqKey(s.scannedThrough.number)
+	stored, err := RunWithResult(ctx, backend.View, func(t Reader) (orderStamp, error) { return stampOf(key, t.Get(Orders, key)), nil })
+	if err != nil {
+		return err
+	}
+	if opened := backend.Epoch().OpenedAt; stored.number == 0 || stored != s.scannedThrough || !opened.Equal(s.storeOpenedAt) {
+		s.scannedThrough = orderStamp{}
+		s.numbers = nil
+		s.storeOpenedAt = opened
+	}
+	return nil
+}
+
+func (s *failureCandidates) dropCleared(ctx context.Context, backend Backend) error {
+	var kept []uint64
+	for keys := range slices.Chunk(numberKeys(s.numbers), orderScanLimit) {
+		err := backend.View(ctx, func(t Reader) error {
+			t.PrefetchKeys(Orders, keys)
+			for _, key := range keys {
+				if !cannotFail(key, t.Get(Orders, key)) {
+					kept = append(kept, binary.BigEndian.Uint64(key))
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	s.numbers = kept
+	return nil
+}
+
+// addNew reads the orders after s.scannedThrough, the newest first.
+func (s *failureCandidates) addNew(ctx context.Context, backend Backend) error {
+	scan := suspectScan{after: s.scannedThrough.number, before: math.MaxUint64, latest: s.scannedThrough, hasMore: true}
+	for scan.hasMore {
+		if err := backend.View(ctx, scan.step); err != nil {
+			return err
+		}
+	}
+	s.scannedThrough = scan.latest
+	s.numbers = append(s.numbers, scan.found...)
+	return nil
+}
+
+// suspectScan finds the suspects between two numbers.
+type suspectScan struct {
+	after, before uint64
+	latest        orderStamp
+	found         []uint64
+	hasMore       bool
+}
+
+// step reads up to orderScanLimit records.
+func (s *suspectScan) step(t Reader) error {
+	read := 0
+	err := t.Scan(Orders, Range{Before: SeqKey(s.before)}, func(k, v []byte) error {
+		number := binary.BigEndian.Uint64(k)
+		if number <= s.after || read == orderScanLimit {
+			return errStopScan
+		}
+		if s.before == math.MaxUint64 {
+			s.latest = stampOf(k, v)
+		}
+		if !cannotFail(k, v) {
+			s.found = append(s.found, number)
+		}
+
+		s.before = number
+		read++
+		return nil
+	})
+
+	s.hasMore = read == orderScanLimit
+	if errors.Is(err, errStopScan) {
+		return nil
+	}
+
+	return err
+}

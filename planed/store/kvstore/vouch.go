@@ -1,0 +1,123 @@
+package kvstore
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/rightschange"
+	"fleet.example/fleet/planed/store"
+)
+
+// checkSessionValid returns an error if the session or token has ended since the request was authenticated. As a result, a session
+// cannot change anything after the plane has confirmed a logout, the removal of its key, or the locking or removal of
+// its person.
+func (t *tx) checkSessionValid(d secret.Digest) error {
+	if d.IsZero() {
+		return nil
+	}
+
+	who := ""
+	if r, ok, err := get[sessionRecord](t.Tx, Sessions, d.Hex()); err != nil {
+		return err
+	} else if ok {
+		who = r.Person
+		if ended, err := loginEnded(t.Tx, r); err != nil {
+			return err
+		} else if ended {
+			return store.ErrSessionEnded
+		}
+	} else if r, ok, err := get[tokenRecord](t.Tx, Tokens, d.Hex()); err != nil {
+		return err
+	} else if ok {
+		who = r.Owner
+	}
+
+	p, ok, err := get[personRecord](t.Tx, Persons, who)
+	switch {
+	case err != nil:
+		return err
+	case !ok || p.isLocked():
+		return store.ErrSessionEnded
+	}
+
+	return nil
+}
+
+// checkVouched returns an error from package rightschange unless the caller's SSH key may authorize (vouch for) a change. It
+// checks the key that signed the request or, for an unsigned request, the key that opened the session. Commands
+// run on the plane's host have no session and need no key.
+func (t *tx) checkVouched(session secret.Digest, p rightschange.Proof, now time.Time) error {
+	if session.IsZero() {
+		return nil
+	}
+
+	r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
+	if err != nil {
+		return err
+	}
+	if !ok || r.Kind != "" {
+		return rightschange.ErrUnsigned // tokens and browser sessions cannot make such changes
+	}
+
+	s := rightschange.Signature{Key: r.Key, SignedAt: r.CreatedAt, Touched: r.Touched}
+	if p.Key != "" {
+		s = rightschange.Signature{Key: p.Key, SignedAt: now, Touched: p.Touched}
+	}
+
+	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
+	if err != nil {
+		return err
+	}
+	if !ok || k.Person != r.Person {
+		return rightschange.ErrUnsigned
+	}
+
+	s.ValidFrom = k.VouchesAt
+	return s.Check(p.NeedsTouch, now)
+}
+
+// appendSigned appends the events of a change that a key vouched for. If the request was signed, each event
+// records the signing key.
+func (t *tx) appendSigned(p rightschange.Proof, events ...audit.Event) error {
+	for i := range events {
+		if p.Key != "" {
+			detail := maps.Clone(events[i].Detail)
+			if detail == nil {
+				detail = map[string]string{}
+			}
+			detail["signed_by"] = p.Key
+			events[i].Detail = detail
+		}
+	}
+	return t.Append(events...)
+}
+
+// checkVouchedChange is like checkVouched, for a change to a person. Even if the plane requires security keys, a person who
+// has none yet can add one by signing with an ordinary key.
+func (t *tx) checkVouchedChange(c store.PersonChange) error {
+	p := c.By.Proof
+	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name && isSecurityKey(*c.AddKey) {
+		ownKeys, err := keysOf(t.Tx, c.Name)
+		if err != nil {
+			return err
+		}
+		p.NeedsTouch = slices.ContainsFunc(ownKeys, isSecurityKey)
+	}
+	return t.checkVouched(c.By.Session, p, c.At)
+}
+
+func isSecurityKey(k store.Key) bool { return strings.HasPrefix(k.Key, "sk-") }
+
+// checkAdmissionSigner returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
+// unsigned admission, because the API layer decides whether a signature is required.
+func (t *tx) checkAdmissionSigner(by machine.Requester, now time.Time) error {
+	if by.Proof.Key == "" {
+		return nil
+	}
+	return t.checkVouched(by.Session, by.Proof, now)
+}
