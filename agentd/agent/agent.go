@@ -40,7 +40,7 @@ import (
 	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/agentd/capacity"
 	"fleet.example/fleet/agentd/certificate"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/depotwatch"
 	"fleet.example/fleet/agentd/facts"
@@ -114,7 +114,7 @@ type Agent struct {
 
 	credentials        *credential.Store
 	certs              *certificate.Store
-	checkInLoop        atomic.Pointer[check.Loop]
+	checkInLoop        atomic.Pointer[checkin.Loop]
 	probes             *readiness.Keeper
 	capacity           *capacity.Reader
 	facts              *facts.Reader

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/capacity"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/hostshutdown"
@@ -21,7 +21,7 @@ import (
 
 // checkInLoop is a running check-in loop.
 type checkInLoop struct {
-	loop     *check.Loop
+	loop     *checkin.Loop
 	receipts *receipt.Keeper
 	cancel   context.CancelFunc
 	done     chan struct{}
@@ -47,17 +47,17 @@ func (a *Agent) startCheckIns() *checkInLoop {
 		a.repairFilesIfChanged()
 	}
 
-	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
+	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &checkin.Loop{
 		Store: a.credentials, Body: a.checkInBody, Log: a.Log, OnBlockerChange: func() { a.probes.RecheckOwn() },
 		OnClockSkew: a.probes.ProbeSoon, Clock: clock.New(clock.SystemSource()), OnAccepted: a.onCheckInAccepted,
 		OnWorkDone: worked, DiskForgets: a.diskForgets, OnFailed: a.proxyWatch.ReportFailure, SignReadmission: a.signReadmission,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
 	}}
 
-	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+	c.loop.MutualTLS = &checkin.MutualTLS{Certs: a.certs,
+		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
 			return asWitness(plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source))
 		}}
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/order"
@@ -47,7 +47,7 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 	for exit, want := range []bool{true, false} {
 		a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, programDir: t.TempDir(), Log: hclog.NewNullLogger()}
 		a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-		l := &check.Loop{Store: a.credentials}
+		l := &checkin.Loop{Store: a.credentials}
 		l.Init()
 		a.checkInLoop.Store(l)
 		writeAgent(t, a.programDir, exit)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/core/client/proxy"
 )
 
@@ -47,7 +47,7 @@ func (a *Agent) setUpProxyWatch() {
 		if a.stopLatched.Load() {
 			return errors.New("the agent is stopped")
 		}
-		return check.Reach(ctx, a.credentials, a.certs, via)
+		return checkin.Reach(ctx, a.credentials, a.certs, via)
 	}
 	w.Init()
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/certificate"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/depot"
@@ -95,7 +95,7 @@ func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag 
 	via := newProxySource(data).Current()
 	store := credential.Open(credential.Dir(data))
 	if to.Depot == "" {
-		return check.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)
+		return checkin.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)
 	}
 	return reachDepot(ctx, depot.Location{URL: to.Depot, Pin: to.Pin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/protocol/wire"
@@ -57,7 +57,7 @@ func (p *logPlane) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 	synctest.Test(t, func(t *testing.T) {
 		p := &logPlane{machine: wire.NewMachineID()}
-		l := &check.Loop{Store: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
+		l := &checkin.Loop{Store: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
 		doc := &wire.Credential{Schema: wire.SchemaCredential, Machine: p.machine, Generation: 7,
 			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}
 		if _, err := l.Store.Install(doc, false); err != nil {
@@ -65,7 +65,7 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 		}
 
 		l.Body = func() wire.CheckBody { return wire.CheckBody{} }
-		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (check.Plane, error) {
+		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (checkin.Plane, error) {
 			return plane.NewWithTransport(p, at, nil), nil
 		}
 		l.Init()

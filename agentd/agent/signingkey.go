@@ -75,7 +75,7 @@ func (a *Agent) publicKey() string {
 	return ""
 }
 
-// signReadmission implements check.Loop.SignReadmission.
+// signReadmission implements checkin.Loop.SignReadmission.
 func (a *Agent) signReadmission(planeURL string, req *wire.Readmission) error {
 	key, err := SigningKey(a.Dirs.Data)
 	if err != nil {

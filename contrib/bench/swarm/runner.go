@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/order"
 	agent "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/install/artifact"
@@ -48,7 +48,7 @@ func (m *Machine) openJournal() (err error) {
 }
 
 // newRunner returns the runner for one run of a machine's agent.
-func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *order.Runner {
+func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *checkin.Loop) *order.Runner {
 	r := &order.Runner{
 		Journal: m.orders.journal,
 		Gate: &order.Gate{

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/certificate"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	agent "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/client/planecert"
@@ -159,14 +159,14 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		answers = append(answers, wire.FeatureBatches)
 	}
 
-	loop := &check.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
+	loop := &checkin.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
 		return wire.CheckBody{BootID: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
-	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
 		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil
-	}, MutualTLS: &check.MutualTLS{
+	}, MutualTLS: &checkin.MutualTLS{
 		Certs: m.Certs,
-		Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+		Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
 			c, err := agent.NewMutual(pl, gate, proxy.Setting{},
 				url, source) // with its own connections, because a connection's client certificate identifies the machine
 			return &counted{c, s, m}, err

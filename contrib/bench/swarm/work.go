@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	agent "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/logtext"
@@ -26,7 +26,7 @@ var packedLog = sync.OnceValue(func() []byte {
 })
 
 // accepted starts the work that the answer to a check-in asks for.
-func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *wire.CheckAnswer) {
+func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *checkin.Loop, a *wire.CheckAnswer) {
 	w := &m.work
 	if !w.TryLock() {
 		return

@@ -18,7 +18,7 @@ import (
 
 	agent "fleet.example/fleet/agentd/plane"
 
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -150,7 +150,7 @@ func (c conn) RoundTrip(r *http.Request) (*http.Response, error) {
 type agentProcess struct {
 	process *process
 	store   *credential.Store
-	loop    *check.Loop
+	loop    *checkin.Loop
 	stop    context.CancelFunc
 	done    chan struct{}
 }
@@ -225,11 +225,11 @@ func (w *world) learn(id string, generation int64, s secret.Text) {
 func (w *world) start(b *box) {
 	p := &process{disk: b.disk}
 	a := &agentProcess{process: p, store: credential.Open(p), done: make(chan struct{})}
-	a.loop = &check.Loop{Store: a.store, Log: hclog.NewNullLogger(),
+	a.loop = &checkin.Loop{Store: a.store, Log: hclog.NewNullLogger(),
 		Body: func() wire.CheckBody {
 			return wire.CheckBody{Name: "box", HaveMaterial: a.store.Status().AppliedVersions}
 		},
-		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
 			return agent.NewWithTransport(conn{w.net, p}, pl, gate), nil
 		}}
 

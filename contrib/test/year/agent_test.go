@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/agent"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/order"
@@ -39,7 +39,7 @@ type boot struct {
 
 	key      *machinekey.Key
 	store    *credential.Store
-	loop     *check.Loop
+	loop     *checkin.Loop
 	runner   *order.Runner
 	releases *release.Keeper
 	health   *health.Keeper
@@ -62,9 +62,9 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		return err
 	}
 
-	b.loop = &check.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, OnBlockerChange: func() {}, OnClockSkew: func() {},
+	b.loop = &checkin.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, OnBlockerChange: func() {}, OnClockSkew: func() {},
 		OnAccepted: func(a *wire.CheckAnswer) { b.runner.OnCheckIn(a.OrdersWaiting) },
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
 			return plane.New(p, gate, proxy.Setting{})
 		}}
 

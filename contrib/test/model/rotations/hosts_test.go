@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"fleet.example/fleet/agentd/certificate"
-	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/checkin"
 	"fleet.example/fleet/agentd/credential"
 	agentclient "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/contrib/test/pgtest"
@@ -302,7 +302,7 @@ type machine struct {
 // host runs an agent on a directory.
 type host struct {
 	dir  string
-	loop *check.Loop
+	loop *checkin.Loop
 	stop func() // nil while the host is off
 }
 
@@ -326,13 +326,13 @@ func (w *world) boot(h *host) {
 	}
 
 	store := credential.Open(credential.Dir(h.dir))
-	loop := &check.Loop{Store: store, Log: noLog,
+	loop := &checkin.Loop{Store: store, Log: noLog,
 		Body: func() wire.CheckBody { return wire.CheckBody{HaveMaterial: store.Status().AppliedVersions} },
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
 			return w.network.agentClient(p, gate, nil), nil
 		},
-		MutualTLS: &check.MutualTLS{Certs: certificate.Open(credential.Dir(h.dir), store.Machine),
-			Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+		MutualTLS: &checkin.MutualTLS{Certs: certificate.Open(credential.Dir(h.dir), store.Machine),
+			Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
 				p.URL = url
 				return w.network.agentClient(p, gate, source), nil
 			}}}

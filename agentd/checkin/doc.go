@@ -107,4 +107,4 @@
 //   - agentd sends no TCP keep-alives. The plane sends one only after 55 seconds of silence.
 //
 // The package knows nothing of probes, sessions or service managers.
-package check
+package checkin
