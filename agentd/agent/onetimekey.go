@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/core/protocol/join"
-	orderformat "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/join"
-	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -20,7 +20,7 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 
-	data, own := t.TempDir(), address.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
+	data, own := t.TempDir(), orderformat.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/signers"
-	orderformat "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )

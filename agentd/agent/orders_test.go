@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/agentd/order"
-	orderformat "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 )
 
 // A client takes an empty recipient for a sign that the agent is too old for orders.

@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/depot"
-	orderformat "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

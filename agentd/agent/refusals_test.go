@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/system/agentpath"
 )
 
@@ -18,7 +18,7 @@ func TestOneTimeKeyRequiresOriginalJournalAndExpires(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 
-	data, own := t.TempDir(), order.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
+	data, own := t.TempDir(), orderformat.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestOneTimeKeyRequiresOriginalJournalAndExpires(t *testing.T) { // R7
 		t.Error("the key expired early")
 	}
 
-	if _, key := readOneTimeKey(data, order.AudienceKey{Audience: own.Audience, EncryptionKey: "new"}, last); key != nil {
+	if _, key := readOneTimeKey(data, orderformat.AudienceKey{Audience: own.Audience, EncryptionKey: "new"}, last); key != nil {
 		t.Error("the key works with a new journal")
 	}
 	if _, key := readOneTimeKey(data, own, last.Add(time.Second)); key != nil {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -40,7 +40,7 @@ func idCommand() *command.Command {
 				if err != nil {
 					return err
 				}
-				doc.OrderAudienceKey = order.AudienceKey{Audience: doc.OrderAudience, EncryptionKey: recipient}.String()
+				doc.OrderAudienceKey = orderformat.AudienceKey{Audience: doc.OrderAudience, EncryptionKey: recipient}.String()
 			}
 
 			switch {

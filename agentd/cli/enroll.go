@@ -28,7 +28,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
@@ -309,12 +309,12 @@ type grant struct {
 }
 
 // orderAudienceKey returns the machine's audience and key. It creates the key for orders if there is none.
-func (e *enrollment) orderAudienceKey() (order.AudienceKey, error) {
+func (e *enrollment) orderAudienceKey() (orderformat.AudienceKey, error) {
 	recipient, err := agent.OrderRecipient(e.dirs.Data)
 	if err != nil {
-		return order.AudienceKey{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
+		return orderformat.AudienceKey{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
 	}
-	return order.AudienceKey{Audience: agent.OrderAudience(e.dirs.Data), EncryptionKey: recipient}, nil
+	return orderformat.AudienceKey{Audience: agent.OrderAudience(e.dirs.Data), EncryptionKey: recipient}, nil
 }
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the

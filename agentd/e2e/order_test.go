@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -104,9 +104,9 @@ func newSigner(t *testing.T) ssh.Signer {
 	return key
 }
 
-func (m *machine) orderAudienceKey() order.AudienceKey {
+func (m *machine) orderAudienceKey() orderformat.AudienceKey {
 	m.t.Helper()
-	a, err := order.ParseAudienceKey(strings.TrimSpace(m.must("", "id", "--audience")))
+	a, err := orderformat.ParseAudienceKey(strings.TrimSpace(m.must("", "id", "--audience")))
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func (m *machine) orderAudienceKey() order.AudienceKey {
 
 // signed returns a signed and encrypted order, as a plane hands it out. If `change` is not nil, it
 // changes the order before the order is signed.
-func (m *machine) signed(p *orderPlane, a order.AudienceKey, key ssh.Signer, id, script string, change func(*wire.Order)) wire.OrderOffer {
+func (m *machine) signed(p *orderPlane, a orderformat.AudienceKey, key ssh.Signer, id, script string, change func(*wire.Order)) wire.OrderOffer {
 	m.t.Helper()
 	now := time.Now()
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: p.Machine, Audience: a.Audience, Recipient: a.EncryptionKey,
@@ -137,7 +137,7 @@ func (m *machine) signed(p *orderPlane, a order.AudienceKey, key ssh.Signer, id,
 	return m.sealed(a, o, text, signature)
 }
 
-func (m *machine) sealed(a order.AudienceKey, o *wire.Order, text, signature []byte) wire.OrderOffer {
+func (m *machine) sealed(a orderformat.AudienceKey, o *wire.Order, text, signature []byte) wire.OrderOffer {
 	m.t.Helper()
 	to := *o
 	to.Audience, to.Recipient = a.Audience, a.EncryptionKey // otherwise, Submission refuses an order that names another address

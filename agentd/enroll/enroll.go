@@ -31,7 +31,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -40,7 +40,7 @@ import (
 type Request struct {
 	SigningKey   machinekey.Public // only for an admission with one-time keys
 	Installation secret.Text
-	AudienceKey  order.AudienceKey // if it is zero, AwaitApproval shows only a short code
+	AudienceKey  orderformat.AudienceKey // if it is zero, AwaitApproval shows only a short code
 	Report       wire.EnrollReport
 	// ShowCode shows the code and the URL to a person.
 	ShowCode func(wire.EnrollAnswer, join.Code)
@@ -63,7 +63,7 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 	cred := secret.New("fm_")
 	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, OnNotice: r.Noticef}
 	code := join.NewCode()
-	if r.AudienceKey != (order.AudienceKey{}) {
+	if r.AudienceKey != (orderformat.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)
 		if err != nil {
 			return Approved{}, fmt.Errorf("cannot encrypt the machine's key for transfer: %w", err)

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -46,7 +46,7 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 
 			got, err := AwaitApproval(t.Context(), p, Request{
 				Installation: secret.New(""),
-				AudienceKey:  order.AudienceKey{Audience: "a", EncryptionKey: "r"},
+				AudienceKey:  orderformat.AudienceKey{Audience: "a", EncryptionKey: "r"},
 				ShowCode:     show,
 				Noticef:      t.Logf,
 			})

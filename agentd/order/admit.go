@@ -4,19 +4,19 @@ import (
 	"errors"
 
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Gate checks that an encrypted order is meant for this machine and signed by one of its signers.
 type Gate struct {
-	MachineID   func() string     // the machine ID
-	AudienceKey order.AudienceKey // this machine's audience and key, which an order must match
+	MachineID   func() string           // the machine ID
+	AudienceKey orderformat.AudienceKey // this machine's audience and key, which an order must match
 	Key         Opener
 	Verify      Verifier
 	// OneTimeKey returns the public and the private part of the admission's one-time key, or a nil key. It can be nil.
-	OneTimeKey func() (order.AudienceKey, Opener)
+	OneTimeKey func() (orderformat.AudienceKey, Opener)
 	// ApplyMemberLists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
 	// *NotStarted. It may be nil.
 	ApplyMemberLists func(text []byte, byFullSigner func() bool) error
@@ -34,7 +34,7 @@ type Opener interface {
 // Origin is what the machine knows of an admitted order besides its text.
 type Origin struct {
 	wire.Signer
-	Ticket order.Ticket
+	Ticket orderformat.Ticket
 }
 
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
@@ -64,8 +64,8 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 		return nil, Origin{}, refusedError(wire.OrderUnreadable)
 	}
 
-	if _, message, err := order.ParseLeaf(opened); err == nil {
-		ticket.Evidence = order.Evidence(message, by.Fingerprint, o)
+	if _, message, err := orderformat.ParseLeaf(opened); err == nil {
+		ticket.Evidence = orderformat.Evidence(message, by.Fingerprint, o)
 	}
 	if err := applySignerLimits(o, by); err != nil {
 		return nil, Origin{}, err
@@ -132,9 +132,9 @@ func (g *Gate) decryptAndVerify(sealed []byte) (text, opened []byte, by wire.Sig
 	}
 
 	text, message, namespace := opened, opened, wire.NamespaceOrder
-	if order.IsLeaf(opened) {
+	if orderformat.IsLeaf(opened) {
 		namespace = wire.NamespaceBatch
-		if text, message, err = order.ParseLeaf(opened); err != nil {
+		if text, message, err = orderformat.ParseLeaf(opened); err != nil {
 			return nil, nil, by, refusedError(wire.OrderUnreadable)
 		}
 	}

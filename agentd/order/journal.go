@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -42,7 +42,7 @@ type File interface {
 type Journal struct {
 	file File
 
-	key       secret.Text // the private key (order.Key) as text; to save memory, it is parsed only when an order arrives
+	key       secret.Text // the private key (orderformat.Key) as text; to save memory, it is parsed only when an order arrives
 	recipient string
 
 	mu          sync.Mutex
@@ -82,14 +82,14 @@ type Entry struct {
 	Alone           bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
 	// Released agents ignore the next six fields, and drop them when they write the journal.
-	Code      string       `json:"code,omitempty"`  // why the order was cut off or refused
-	Phase     string       `json:"phase,omitempty"` // the phase in which it has failed
-	Repair    bool         `json:"repair,omitempty"`
-	Relay     bool         `json:"meeting,omitempty"`
-	Signer    string       `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
-	Ticket    order.Ticket `json:"ticket,omitzero"`
-	SignedAt  wire.Time    `json:"signed_at"`
-	ExpiresAt wire.Time    `json:"expires_at"`
+	Code      string             `json:"code,omitempty"`  // why the order was cut off or refused
+	Phase     string             `json:"phase,omitempty"` // the phase in which it has failed
+	Repair    bool               `json:"repair,omitempty"`
+	Relay     bool               `json:"meeting,omitempty"`
+	Signer    string             `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
+	Ticket    orderformat.Ticket `json:"ticket,omitzero"`
+	SignedAt  wire.Time          `json:"signed_at"`
+	ExpiresAt wire.Time          `json:"expires_at"`
 }
 
 // document is the content of the file.
@@ -134,7 +134,7 @@ func Open(f File) (_ *Journal, created bool, err error) {
 		return nil, false, fmt.Errorf("cannot read the order journal: %w", err)
 	}
 
-	key, err := order.NewKey()
+	key, err := orderformat.NewKey()
 	if err != nil {
 		return nil, false, err
 	}
@@ -211,7 +211,7 @@ func (j *Journal) Recipient() string { return j.recipient }
 
 // Open implements Opener.
 func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
-	key, err := order.ParseKey(j.key)
+	key, err := orderformat.ParseKey(j.key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -220,7 +220,7 @@ func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
 
 // Decrypt implements Opener.
 func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
-	key, err := order.ParseKey(j.key)
+	key, err := orderformat.ParseKey(j.key)
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -17,7 +17,7 @@ func openJournal(t testing.TB, w *world) *Journal {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.r = &Runner{Journal: j, Gate: &Gate{AudienceKey: order.AudienceKey{EncryptionKey: j.Recipient()}}}
+	w.r = &Runner{Journal: j, Gate: &Gate{AudienceKey: orderformat.AudienceKey{EncryptionKey: j.Recipient()}}}
 	return j
 }
 

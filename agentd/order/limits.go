@@ -1,16 +1,16 @@
 package order
 
 import (
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies order.ApplyLimits.
+// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies orderformat.ApplyLimits.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
-	if order.CheckLimits(by, o) != nil {
+	if orderformat.CheckLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)
 	}
-	order.ApplyLimits(by, o)
+	orderformat.ApplyLimits(by, o)
 	return nil
 }
 

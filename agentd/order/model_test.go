@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -206,7 +206,7 @@ func (w *world) signStop(machine, id string) wire.SealedStop {
 
 // signInBatch signs a text together with another one, and encrypts it.
 func (w *world) signInBatch(text []byte) (sealed []byte) {
-	b, err := order.NewBatch([][]byte{[]byte("another text"), text})
+	b, err := orderformat.NewBatch([][]byte{[]byte("another text"), text})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func (w *world) IsIdle() bool { return true }
 func (w *world) Open(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
 	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.AudienceKey.EncryptionKey {
-		return nil, nil, order.ErrUnreadable
+		return nil, nil, orderformat.ErrUnreadable
 	}
 	return s.Text, s.Signature, nil
 }
@@ -263,7 +263,7 @@ func (w *world) boot() {
 		}
 	}
 
-	audienceKey := order.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
+	audienceKey := orderformat.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), startedAt: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
 		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, BlockerCode: func() string { return "" },

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -85,7 +85,7 @@ func (r *Runner) signResult(n Name, e Entry) wire.ResultProof {
 	if key == nil {
 		return wire.ResultProof{}
 	}
-	proof, err := order.Result{Machine: n.Machine, Order: n.ID, Exit: *e.Exit}.Prove(key, e.Ticket)
+	proof, err := orderformat.Result{Machine: n.Machine, Order: n.ID, Exit: *e.Exit}.Prove(key, e.Ticket)
 	r.warnOnChange("cannot sign the result of an order", err)
 	return proof
 }

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/agentd/order"
 	agent "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/install/artifact"
-	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -29,20 +29,20 @@ type Orders struct {
 // orderState is what a machine keeps about its orders while its agent restarts.
 type orderState struct {
 	journal     *order.Journal
-	audienceKey address.AudienceKey
+	audienceKey orderformat.AudienceKey
 
 	mu       sync.Mutex
 	outcomes map[string]order.Outcome // by session
 }
 
 // AudienceKey returns the address at which the machine accepts orders. It is empty without Options.Orders.
-func (m *Machine) Address() address.AudienceKey { return m.orders.audienceKey }
+func (m *Machine) Address() orderformat.AudienceKey { return m.orders.audienceKey }
 
 func (m *Machine) openJournal() (err error) {
 	if m.orders.journal, _, err = order.Open(new(journalFile)); err != nil {
 		return err
 	}
-	m.orders.audienceKey = address.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: m.orders.journal.Recipient()}
+	m.orders.audienceKey = orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: m.orders.journal.Recipient()}
 	m.orders.outcomes = map[string]order.Outcome{}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -118,8 +118,8 @@ type machine struct {
 
 // newMachine takes a name of one hexadecimal letter.
 func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
-	key := must(order.NewKey())
-	audienceKey := order.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
+	key := must(orderformat.NewKey())
+	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
 	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
 	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Key: key, Verify: agentorder.NewVerifier(m.signers)}
 	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))

@@ -18,7 +18,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -126,7 +126,7 @@ func (a *agent) submit(id string) *job {
 func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	w, t := a.w, a.w.t
 	t.Helper()
-	audienceKey, err := order.ParseAudienceKey(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
+	audienceKey, err := orderformat.ParseAudienceKey(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
 	if err != nil {
 		t.Fatal(err)
 	}

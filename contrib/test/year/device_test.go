@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -159,7 +159,7 @@ func (d *device) join(ctx context.Context) error {
 		return err
 	}
 
-	keys, err := agent.PublicKeys(d.data, order.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
+	keys, err := agent.PublicKeys(d.data, orderformat.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -60,7 +60,7 @@ func (f fields) encode() []byte {
 // prove returns a machine's signature for the success of an order.
 func (a *agedTeam) prove(m *machine, id string) json.RawMessage {
 	random := secret.New("").Digest().Hex()
-	proof, err := order.Result{Machine: m.id, Order: id}.Prove(m.kiosk.signing, order.Ticket{Digest: random[:32], Evidence: random[32:]})
+	proof, err := orderformat.Result{Machine: m.id, Order: id}.Prove(m.kiosk.signing, orderformat.Ticket{Digest: random[:32], Evidence: random[32:]})
 	a.check(err)
 	text, err := json.Marshal(proof)
 	a.check(err)

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -96,11 +96,11 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 		}
 
 		for _, name := range args {
-			key, err := order.NewKey()
+			key, err := orderformat.NewKey()
 			if err != nil {
 				return err
 			}
-			audienceKey := order.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: key.Recipient()}
+			audienceKey := orderformat.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: key.Recipient()}
 			if err := state.MachineKeys().SaveAudienceKey(p.machines[name].id, localstate.AudienceKey{Name: name, Value: audienceKey.String()}); err != nil {
 				return err
 			}

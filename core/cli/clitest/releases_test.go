@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -32,8 +32,8 @@ import (
 
 // kiosk has what a machine needs to read the orders of releases, and to sign their results. It runs nothing.
 type kiosk struct {
-	audienceKey order.AudienceKey
-	orderKey    *order.Key
+	audienceKey orderformat.AudienceKey
+	orderKey    *orderformat.Key
 	signing     *machinekey.Key
 	releases    []wire.MachineRelease
 }
@@ -112,7 +112,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	}
 
 	k := new(kiosk)
-	if k.orderKey, err = order.NewKey(); err != nil {
+	if k.orderKey, err = orderformat.NewKey(); err != nil {
 		return err
 	}
 
@@ -120,7 +120,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 		return err
 	}
 
-	k.audienceKey = order.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
+	k.audienceKey = orderformat.AudienceKey{Audience: secret.FromString(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
 	p.machines[name].kiosk = k
 	state, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
@@ -258,7 +258,7 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	}
 
 	if report.Exit != nil && result != "unsigned" {
-		if report.Proof, err = (order.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
+		if report.Proof, err = (orderformat.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
 			return nil, err
 		}
 	}
@@ -268,19 +268,19 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	return o, err
 }
 
-func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
+func (k *kiosk) open(sealed []byte) (*wire.Order, orderformat.Ticket, error) {
 	content, _, err := k.orderKey.Open(sealed)
 	text := content
-	if err == nil && order.IsLeaf(content) {
-		text, _, err = order.ParseLeaf(content)
+	if err == nil && orderformat.IsLeaf(content) {
+		text, _, err = orderformat.ParseLeaf(content)
 	}
 	if err != nil {
-		return nil, order.Ticket{}, err
+		return nil, orderformat.Ticket{}, err
 	}
 
 	o, err := wire.ParseOrder(text)
 	if err != nil {
-		return nil, order.Ticket{}, fmt.Errorf("cannot parse the order %s: %w", text, err)
+		return nil, orderformat.Ticket{}, fmt.Errorf("cannot parse the order %s: %w", text, err)
 	}
 
 	ticket, err := k.audienceKey.Ticket(o, content)

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -43,8 +43,8 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	}
 
 	value := strings.TrimSpace(c.Arg(1))
-	a, err := order.ParseAudienceKey(value)
-	if err != nil && !order.IsAnnouncement(value) {
+	a, err := orderformat.ParseAudienceKey(value)
+	if err != nil && !orderformat.IsAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
 
@@ -58,7 +58,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		return err
 	}
 
-	if order.IsAnnouncement(value) {
+	if orderformat.IsAnnouncement(value) {
 		a, err = renewedAudienceKey(p, m, value)
 	} else {
 		err = p.MachineKeys().ForgetSigningKey(m.ID) // the machine may have a new key, or an older agent
@@ -84,15 +84,15 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	return err
 }
 
-// renewedAudienceKey verifies a machine's announcement of a new encryption key, using the old order.AudienceKey and the signing
+// renewedAudienceKey verifies a machine's announcement of a new encryption key, using the old orderformat.AudienceKey and the signing
 // key that this workstation has for the machine.
-func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (order.AudienceKey, error) {
+func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (orderformat.AudienceKey, error) {
 	known, err := p.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
-		return order.AudienceKey{}, err
+		return orderformat.AudienceKey{}, err
 	}
 
-	old, err := order.ParseAudienceKey(known.Value)
+	old, err := orderformat.ParseAudienceKey(known.Value)
 	if err != nil {
 		return old, fault.New(fault.Refused, "no_address", "cannot verify ADDRESS: this workstation does not have the machine's previous encryption key").
 			WithHint("run the command on a workstation that has sent orders to the machine, or use the output of agentd id --audience")

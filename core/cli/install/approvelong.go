@@ -5,7 +5,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -13,7 +13,7 @@ import (
 // keyExchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
 // long code (R7). It is zero for a short code.
 type keyExchange struct {
-	audienceKey  order.AudienceKey
+	audienceKey  orderformat.AudienceKey
 	sealedSigner []byte // the login key, for the machine
 }
 

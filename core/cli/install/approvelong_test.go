@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -22,7 +22,7 @@ func (p *joinPlane) waits() join.Code {
 	code := join.NewCode()
 	code.Short = "ABCDEFGH"
 
-	audienceKey, err := order.ParseAudienceKey(knownAddress)
+	audienceKey, err := orderformat.ParseAudienceKey(knownAddress)
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/keyring"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/batch"
@@ -137,7 +137,7 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	}
 
 	if len(job.Work.Argv) == 0 {
-		job.Work.Argv = []wire.Exact{order.NoCommand}
+		job.Work.Argv = []wire.Exact{orderformat.NoCommand}
 	}
 	if job.Values, err = o.values.read(c); err != nil {
 		return job, err

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/invocation/factory"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -45,7 +45,7 @@ func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 	}
 
 	allowed := remedy.Inspect("your key allows " + signerfile.DescribeRights(key.Signer))
-	err = order.CheckLimits(key.Signer, job.SampleOrder(time.Now()))
+	err = orderformat.CheckLimits(key.Signer, job.SampleOrder(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
 		allowed = remedy.Inspect("to list them", "team", "status")

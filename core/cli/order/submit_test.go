@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -37,7 +37,7 @@ func init() { programs.IgnoreInstalled() }
 type orderWorld struct {
 	t        *testing.T
 	plane    *localstate.Plane
-	key      *order.Key // both machines have the same key for orders
+	key      *orderformat.Key // both machines have the same key for orders
 	signers  artifact.Signers
 	mu       sync.Mutex
 	got      []wire.OrderSubmission
@@ -52,7 +52,7 @@ type orderWorld struct {
 
 func newOrderWorld(t *testing.T) *orderWorld {
 	t.Helper()
-	key, err := order.NewKey()
+	key, err := orderformat.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func (w *orderWorld) know(machine string, value, version string) {
 }
 
 func (w *orderWorld) address() string {
-	return order.AudienceKey{Audience: w.audience, EncryptionKey: w.key.Recipient()}.String()
+	return orderformat.AudienceKey{Audience: w.audience, EncryptionKey: w.key.Recipient()}.String()
 }
 
 // open decrypts and checks a submitted order, as the machine does.
@@ -197,9 +197,9 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 	}
 
 	message, namespace := text, wire.NamespaceOrder
-	if order.IsLeaf(text) {
+	if orderformat.IsLeaf(text) {
 		namespace = wire.NamespaceBatch
-		if text, message, err = order.ParseLeaf(text); err != nil {
+		if text, message, err = orderformat.ParseLeaf(text); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -246,7 +246,7 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 	}
 }
 
-// OpenSSH verifies the signature as the comment of core/protocol/order describes.
+// OpenSSH verifies the signature as the comment of core/protocol/orderformat describes.
 func TestOpenSSHVerifiesOrder(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("ssh-keygen is not installed")

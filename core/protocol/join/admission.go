@@ -11,7 +11,7 @@ import (
 
 	"filippo.io/age"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -149,7 +149,7 @@ func isSecret(s string) bool {
 func admissionPurpose(machine string) string { return "fleet-admission-address@v1 " + machine }
 
 // SealAudienceKey seals the machine's order audience and key for the computer that wrote the admission.
-func (a *Admission) SealAudienceKey(audienceKey order.AudienceKey) ([]byte, error) {
+func (a *Admission) SealAudienceKey(audienceKey orderformat.AudienceKey) ([]byte, error) {
 	inner, err := seal(a.Secret, admissionPurpose(a.Machine), audienceKey.String())
 	if err != nil {
 		return nil, err
@@ -189,23 +189,23 @@ func NewOpener() (o AdmissionOpener, recipient string, err error) {
 }
 
 // OpenAudienceKey opens the result of Admission.SealAudienceKey for this machine ID.
-func (o AdmissionOpener) OpenAudienceKey(machine string, sealed []byte) (order.AudienceKey, error) {
+func (o AdmissionOpener) OpenAudienceKey(machine string, sealed []byte) (orderformat.AudienceKey, error) {
 	key, err := age.ParseX25519Identity(o.Key.Reveal())
 	if err != nil {
-		return order.AudienceKey{}, errors.New("the stored admission key is corrupt") // err might contain the key
+		return orderformat.AudienceKey{}, errors.New("the stored admission key is corrupt") // err might contain the key
 	}
 	if len(sealed) > wire.MaxSealedAudienceKey {
-		return order.AudienceKey{}, ErrForged
+		return orderformat.AudienceKey{}, ErrForged
 	}
 
 	r, err := age.Decrypt(bytes.NewReader(sealed), key)
 	if err != nil {
-		return order.AudienceKey{}, ErrForged
+		return orderformat.AudienceKey{}, ErrForged
 	}
 
 	inner, err := io.ReadAll(r)
 	if err != nil {
-		return order.AudienceKey{}, ErrForged
+		return orderformat.AudienceKey{}, ErrForged
 	}
 
 	return openAudienceKey(o.Secret, admissionPurpose(machine), inner)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/golden"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -23,8 +23,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newAddress() order.AudienceKey {
-	return order.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(order.NewKey()).Recipient()}
+func newAddress() orderformat.AudienceKey {
+	return orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(orderformat.NewKey()).Recipient()}
 }
 
 func newAdmission(t testing.TB) (*Admission, AdmissionOpener) {

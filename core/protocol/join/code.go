@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -60,12 +60,12 @@ func (c Code) Reveal() string {
 }
 
 // SealAudienceKey seals the machine's order audience and key for the person who enters the long code.
-func (c Code) SealAudienceKey(a order.AudienceKey) ([]byte, error) {
+func (c Code) SealAudienceKey(a orderformat.AudienceKey) ([]byte, error) {
 	return seal(c.Secret, codeAudienceKeyPurpose, a.String())
 }
 
 // OpenAudienceKey opens the result of SealAudienceKey.
-func (c Code) OpenAudienceKey(sealed []byte) (order.AudienceKey, error) {
+func (c Code) OpenAudienceKey(sealed []byte) (orderformat.AudienceKey, error) {
 	return openAudienceKey(c.Secret, codeAudienceKeyPurpose, sealed)
 }
 

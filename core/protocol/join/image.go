@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -122,7 +122,7 @@ func (i Image) OpenRequest(sealed []byte) (Request, error) {
 
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
-	audienceKey, addressErr := order.ParseAudienceKey(lines[2])
+	audienceKey, addressErr := orderformat.ParseAudienceKey(lines[2])
 	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, SanitizeDescription(lines[4]), SanitizeDescription(lines[5])}
 	_, keyErr := r.SigningKey.SSH()
 

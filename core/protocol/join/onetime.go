@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/secret"
 )
 
@@ -13,19 +13,19 @@ import (
 // file, and their public keys are in its entry. The zero value means that the admission has none.
 type OneTimeKeys struct {
 	Audience    secret.Text // the audience of the machine's first orders
-	Key         secret.Text // an order.Key for that audience
+	Key         secret.Text // an orderformat.Key for that audience
 	SigningSeed secret.Text // of the key that signs the machine's own keys
 }
 
 // Keys are the public keys of a machine, or those of a OneTimeKeys.
 type Keys struct {
-	AudienceKey order.AudienceKey
+	AudienceKey orderformat.AudienceKey
 	SigningKey  machinekey.Public
 }
 
 // NewOneTime returns new keys.
 func NewOneTime() (OneTimeKeys, error) {
-	key, err := order.NewKey()
+	key, err := orderformat.NewKey()
 	if err != nil {
 		return OneTimeKeys{}, err
 	}
@@ -39,7 +39,7 @@ func (o OneTimeKeys) Empty() bool {
 
 // Public returns the public keys.
 func (o OneTimeKeys) Public() (Keys, error) {
-	key, err := order.ParseKey(o.Key)
+	key, err := orderformat.ParseKey(o.Key)
 	if err != nil {
 		return Keys{}, err
 	}
@@ -47,7 +47,7 @@ func (o OneTimeKeys) Public() (Keys, error) {
 	if err != nil {
 		return Keys{}, err
 	}
-	audienceKey, err := order.ParseAudienceKey(o.Audience.Reveal() + "." + key.Recipient())
+	audienceKey, err := orderformat.ParseAudienceKey(o.Audience.Reveal() + "." + key.Recipient())
 	return Keys{audienceKey, signing.Public()}, err
 }
 
@@ -81,7 +81,7 @@ func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
 		return Keys{}, ErrForged
 	}
 
-	audienceKey, addressErr := order.ParseAudienceKey(lines[0])
+	audienceKey, addressErr := orderformat.ParseAudienceKey(lines[0])
 	own := Keys{audienceKey, machinekey.Public(lines[1])}
 	signature, signatureErr := hex.DecodeString(lines[2])
 	if addressErr != nil || signatureErr != nil || k.SigningKey.VerifyRaw(machinekey.Keys, machine, []byte(own.text()), signature) != nil {

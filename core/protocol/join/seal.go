@@ -7,7 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/secret"
 )
 
@@ -53,10 +53,10 @@ func open(s secret.Text, purpose string, sealed []byte) (string, error) {
 	return string(text), nil
 }
 
-func openAudienceKey(s secret.Text, purpose string, sealed []byte) (order.AudienceKey, error) {
+func openAudienceKey(s secret.Text, purpose string, sealed []byte) (orderformat.AudienceKey, error) {
 	text, err := open(s, purpose, sealed)
 	if err != nil {
-		return order.AudienceKey{}, err
+		return orderformat.AudienceKey{}, err
 	}
-	return order.ParseAudienceKey(text)
+	return orderformat.ParseAudienceKey(text)
 }

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -139,7 +139,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 
 // awaitsFirstCheckIn reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
 // The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
-func (c *Client) awaitsFirstCheckIn(ctx context.Context, machine string, audienceKey order.AudienceKey) bool {
+func (c *Client) awaitsFirstCheckIn(ctx context.Context, machine string, audienceKey orderformat.AudienceKey) bool {
 	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
 		return true
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -37,20 +37,20 @@ func (c *Client) findAudienceKeys(ctx context.Context, pending []*PendingOrder) 
 
 // findAudienceKey returns the encryption key and audience that are needed to send a machine orders. If they are not stored
 // yet, it fetches them over SSH, or for a machine without a link, gets them from its admission.
-func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.AudienceKey, error) {
+func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderformat.AudienceKey, error) {
 	if m.SkipErr != nil {
-		return order.AudienceKey{}, m.SkipErr
+		return orderformat.AudienceKey{}, m.SkipErr
 	}
 
 	known, err := c.Plane.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
-		return order.AudienceKey{}, err
+		return orderformat.AudienceKey{}, err
 	}
 
 	if known.Value == "" && m.Link == nil {
 		known, err = c.learnAdmittedKey(ctx, m, known)
 		if err != nil {
-			return order.AudienceKey{}, err
+			return orderformat.AudienceKey{}, err
 		}
 	}
 
@@ -61,16 +61,16 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	name := m.DisplayName()
 	switch {
 	case known.Value != "":
-		return order.ParseAudienceKey(known.Value)
+		return orderformat.ParseAudienceKey(known.Value)
 	case ctx.Err() != nil:
-		return order.AudienceKey{}, ctx.Err()
+		return orderformat.AudienceKey{}, ctx.Err()
 	case known.Version != "":
-		return order.AudienceKey{}, tooold.Agent(m.DisplayName(), "for orders: it has version "+known.Version)
+		return orderformat.AudienceKey{}, tooold.Agent(m.DisplayName(), "for orders: it has version "+known.Version)
 	}
 
 	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
-		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
+		return orderformat.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
 			"the agent on %s (version %s) or the plane is too old to support orders", m.DisplayName(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
@@ -86,7 +86,7 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	reports, _ := c.Client.Signers(ctx, []string{m.ID}) // without a report, the steps are less specific
 	entry, _ := c.Plane.TeamEntries().Get(m.ID)
 	steps := missingKeySteps(name, c.Plane.Team().Mode(), entry.ID != "", reports[m.ID])
-	return order.AudienceKey{}, c.Plane.Membership().WithPullHint(missing.WithSteps(steps...))
+	return orderformat.AudienceKey{}, c.Plane.Membership().WithPullHint(missing.WithSteps(steps...))
 }
 
 // missingKeySteps says how to get a machine's encryption key. hasEntry means that the team's directory lists the machine.

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -62,7 +62,7 @@ func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 // the machine. Call AnnotateOrders with the order first.
 func (m *TeamRecords) IsWithinLimits(o wire.OrderRecord, key wire.Signer) bool {
 	found := m.ofOrder(o)
-	return found != nil && order.CheckLimits(key, found.sampleOrder()) == nil
+	return found != nil && orderformat.CheckLimits(key, found.sampleOrder()) == nil
 }
 
 // isUnconfined reports whether a key is in the team, and may run anything.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -22,7 +22,7 @@ func TestNameOnPlaneMustMatchWorkstation(t *testing.T) { // R37, R48
 		listed := wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: r.machine, Name: "web"}}}
 		c := &Client{Finder: &Finder{Plane: r.plane, Client: clientOfPlane(t, listed)}}
 		m, findErr := c.FindMachine(t.Context(), "web")
-		_, eachErr := c.ReceiverOf(m, order.AudienceKey{}, true)
+		_, eachErr := c.ReceiverOf(m, orderformat.AudienceKey{}, true)
 		if (findErr == nil) != want || (eachErr == nil) != want {
 			t.Errorf("known as %s: got %v for an order, %v for a per-machine file", known, findErr, eachErr)
 		}
@@ -34,7 +34,7 @@ func TestPerMachineFileRequiresConfirmedMachine(t *testing.T) { // R7, R48
 	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 		c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
-		if _, err := c.ReceiverOf(lookup.Machine{ID: r.machine, Name: "web"}, order.AudienceKey{}, true); (err == nil) != want {
+		if _, err := c.ReceiverOf(lookup.Machine{ID: r.machine, Name: "web"}, orderformat.AudienceKey{}, true); (err == nil) != want {
 			t.Errorf("label %s: got %v, want allowed %t", label, err, want)
 		}
 	}
@@ -42,7 +42,7 @@ func TestPerMachineFileRequiresConfirmedMachine(t *testing.T) { // R7, R48
 
 func TestSkippedMachineGetsNoOrder(t *testing.T) { // R48
 	r := newResults(t)
-	key, err := order.NewKey()
+	key, err := orderformat.NewKey()
 	r.must(err)
 	r.must(r.plane.MachineKeys().SaveAudienceKey(r.machine, localstate.AudienceKey{Value: strings.Repeat("a1", 32) + "." + key.Recipient()}))
 	c := &Client{Finder: &Finder{Plane: r.plane}}
@@ -73,7 +73,7 @@ func TestPerMachineFileRequiresUniqueName(t *testing.T) { // R48
 		}
 
 		c := &Client{Finder: &Finder{Plane: p}}
-		if _, err := c.ReceiverOf(lookup.Machine{ID: id, Name: "web"}, order.AudienceKey{}, true); fault.CodeOf(err) != want {
+		if _, err := c.ReceiverOf(lookup.Machine{ID: id, Name: "web"}, orderformat.AudienceKey{}, true); fault.CodeOf(err) != want {
 			t.Errorf("beside %s: got %v, want code %q", otherName, err, want)
 		}
 	}

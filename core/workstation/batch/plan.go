@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
@@ -92,7 +92,7 @@ type PendingOrder struct {
 	Err error
 
 	job                  *Job
-	audienceKey          order.AudienceKey
+	audienceKey          orderformat.AudienceKey
 	predatesBatches      bool                          // the agent or the plane predates batches
 	missingFeatures      planeclient.MissingFeatureSet // the features that the agent is missing
 	perMachineFile       *wire.OrderEach

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -34,7 +34,7 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 	r := newResults(t)
 	r.must(r.plane.MachineKeys().SaveSigningKey(r.machine, r.key.Public()))
 	for key, want := range map[*machinekey.Key]bool{r.key: true, r.other: false} {
-		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), Proof: r.proof(key, "a", order.Ticket{}, 0)}}
+		rows := []wire.OrderRecord{{Machine: r.machine, ID: "a", State: wire.OrderDone, Exit: new(0), Proof: r.proof(key, "a", orderformat.Ticket{}, 0)}}
 		got := map[string]wire.OrderRecord{}
 		lists := NewResults(r.plane, clientOfPlane(t, wire.Orders{Schema: wire.SchemaOrders, Orders: rows}))
 		all, err := lists.Orders(t.Context(), wire.OrderFilter{})

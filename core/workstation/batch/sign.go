@@ -7,7 +7,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 )
@@ -24,7 +24,7 @@ type Key interface {
 // hash tree, and this text is then leaf "leafIndex" of "tree". If tree is nil, the signature covers "text" alone.
 type signedText struct {
 	text      []byte
-	tree      *order.Batch
+	tree      *orderformat.Batch
 	leafIndex int
 	signature []byte
 }
@@ -125,7 +125,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		texts[i] = leaf.text
 	}
 
-	tree, err := order.NewBatch(texts)
+	tree, err := orderformat.NewBatch(texts)
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
@@ -57,7 +57,7 @@ func (n *notes) PrintFailures([]Target) bool         { return false }
 type bench struct {
 	*Client
 	key        securityKey
-	machineKey *order.Key
+	machineKey *orderformat.Key
 	machines   []lookup.Machine
 	notes      notes
 
@@ -79,7 +79,7 @@ func newBench(t *testing.T, machines int) *bench {
 	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.FromString("fs_x")})
 
-	key, keyErr := order.NewKey()
+	key, keyErr := orderformat.NewKey()
 	if err := errors.Join(loginErr, clientErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func newBench(t *testing.T, machines int) *bench {
 
 	b.machineKey = key
 	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
-	audienceKey := order.AudienceKey{Audience: strings.Repeat("a1", 32), EncryptionKey: key.Recipient()}
+	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat("a1", 32), EncryptionKey: key.Recipient()}
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
@@ -155,7 +155,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		older := slices.Contains(b.older, s.Machine)
 		text, _, err := b.machineKey.Open(s.Sealed)
 		if err == nil && !older {
-			text, _, err = order.ParseLeaf(text)
+			text, _, err = orderformat.ParseLeaf(text)
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -30,7 +30,7 @@ import (
 //   - A record applies only to the orders that it lists. The machine and expiry time must match, and so must the order's
 //     digest once the machine has signed a result. If several records match, the oldest wins: the true one was stored before
 //     the plane received the orders.
-//   - Once a machine has reported order.Evidence, a record applies only if it has the same signature and command as the order.
+//   - Once a machine has reported orderformat.Evidence, a record applies only if it has the same signature and command as the order.
 //   - A record contains no variable values, standard input or local paths.
 type teamRecord struct {
 	Schema string `json:"schema"`
@@ -48,7 +48,7 @@ type teamRecord struct {
 	// The remaining fields are not stored. They are set when the record is read.
 	signerKey        string            // the fingerprint of the signer
 	digestByMachine  map[string]string // by machine
-	evidence         string            // see order.Evidence
+	evidence         string            // see orderformat.Evidence
 	mismatchReported bool              // see warnOfFalseRecords
 }
 
@@ -57,7 +57,7 @@ const schemaRecord = "fleet.batch-record/v1"
 // selectedMachine is a machine that the job selected, whether or not it got an order.
 type selectedMachine struct {
 	wire.MachineSortKey
-	Digest string `json:"digest,omitempty"` // see order.Ticket; empty if the machine got no order
+	Digest string `json:"digest,omitempty"` // see orderformat.Ticket; empty if the machine got no order
 }
 
 // sharedUpload holds what a colleague needs to reuse or delete a batch's uploaded files. See Upload for the fields.
@@ -96,7 +96,7 @@ var errNoRecord = errors.New("it is not a batch record of this team")
 // parseRecord parses a decrypted record, and verifies that a current or former member signed it for this team.
 func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	leaf, signature, _ := bytes.Cut(opened, []byte{0})
-	text, message, err := order.ParseLeaf(leaf)
+	text, message, err := orderformat.ParseLeaf(leaf)
 	if err != nil {
 		return nil, errNoRecord
 	}
@@ -120,7 +120,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		m.Author = ""
 	}
 
-	m.evidence = order.Evidence(message, key, m.sampleOrder())
+	m.evidence = orderformat.Evidence(message, key, m.sampleOrder())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
 		if selected.Digest == "" {

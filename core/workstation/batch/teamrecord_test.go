@@ -11,7 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -27,7 +27,7 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 	change(m)
 	key, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
 	text, _ := json.Marshal(m)
-	tree, _ := order.NewBatch([][]byte{text})
+	tree, _ := orderformat.NewBatch([][]byte{text})
 
 	signature, err := artifact.Sign(tree.MessageToSign(), key, wire.NamespaceBatch)
 	if err != nil {
@@ -119,7 +119,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 	file, key := signedRecord(t, 1, func(*teamRecord) {})
 	later, _ := signedRecord(t, 1, func(*teamRecord) {})
 	leaf, _, _ := bytes.Cut(file, []byte{0})
-	_, message, _ := order.ParseLeaf(leaf)
+	_, message, _ := orderformat.ParseLeaf(leaf)
 
 	same := []wire.Exact{"true"}
 	for name, c := range map[string]struct {
@@ -138,7 +138,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 	} {
 		m, err := parseRecord(teamWith(key, ""), c.record)
 		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}}
-		o.Proof = wire.ResultProof{Digest: "digest", Evidence: order.Evidence(message, key, &c.ran)}
+		o.Proof = wire.ResultProof{Digest: "digest", Evidence: orderformat.Evidence(message, key, &c.ran)}
 		if err != nil || m.matchesOrder(o) != c.speaks {
 			t.Errorf("%s: want speaks=%t: %v", name, c.speaks, err)
 		}

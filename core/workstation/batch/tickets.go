@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/system/durable"
 )
 
@@ -19,9 +19,9 @@ import (
 // The file is named ORDER.RANDOM, after the order's ID rather than the batch's. The plane reports which batch an order
 // belongs to, and could otherwise hide a ticket by naming the wrong batch.
 type Tickets struct {
-	Order    string                  `json:"order"`
-	At       time.Time               `json:"at"`
-	Machines map[string]order.Ticket `json:"machines"`
+	Order    string                        `json:"order"`
+	At       time.Time                     `json:"at"`
+	Machines map[string]orderformat.Ticket `json:"machines"`
 }
 
 // ticketIndex caches tickets and local records, so that a command reads each file once. It is filled on demand, and the
@@ -53,7 +53,7 @@ func (s *Store) ClearCache() {
 
 // datedTicket is a ticket with the time of its submission.
 type datedTicket struct {
-	order.Ticket
+	orderformat.Ticket
 	submittedAt time.Time
 }
 
@@ -154,7 +154,7 @@ func (p *Plan) saveTickets(pending []*PendingOrder, now time.Time) {
 			ticket.Challenge = ""
 		}
 		if byOrder[id] == nil {
-			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]order.Ticket{}}
+			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]orderformat.Ticket{}}
 		}
 		byOrder[id].Machines[po.ID] = ticket
 	}

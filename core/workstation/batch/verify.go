@@ -2,7 +2,7 @@ package batch
 
 import (
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -27,7 +27,7 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 		return err
 	}
 
-	signed := order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
+	signed := orderformat.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
 	if signed {
 		s.plane.MachineKeys().RequireResultProofs() // ignore a write error, which must not hide a valid result
 	}

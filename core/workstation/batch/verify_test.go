@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
@@ -32,14 +32,14 @@ func (r results) must(err error) {
 	}
 }
 
-func (r results) submit(id string, in time.Duration) order.Ticket {
-	ticket := order.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
-	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
+func (r results) submit(id string, in time.Duration) orderformat.Ticket {
+	ticket := orderformat.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
+	r.must(r.saveTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]orderformat.Ticket{r.machine: ticket}}))
 	return ticket
 }
 
-func (r results) proof(key *machinekey.Key, id string, ticket order.Ticket, exit int) wire.ResultProof {
-	proof, err := order.Result{Machine: r.machine, Order: id, Exit: exit}.Prove(key, ticket)
+func (r results) proof(key *machinekey.Key, id string, ticket orderformat.Ticket, exit int) wire.ResultProof {
+	proof, err := orderformat.Result{Machine: r.machine, Order: id, Exit: exit}.Prove(key, ticket)
 	r.must(err)
 	return proof
 }
@@ -79,7 +79,7 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 		"another key":       r.proof(r.other, "a.1", ticket, 0),
 		"another exit code": r.proof(r.key, "a.1", ticket, 1),
 		"another order":     r.proof(r.key, "b", ticket, 0),
-		"another command":   r.proof(r.key, "a.1", order.Ticket{Digest: "other"}, 0),
+		"another command":   r.proof(r.key, "a.1", orderformat.Ticket{Digest: "other"}, 0),
 		"a damaged proof":   {Digest: ticket.Digest, Signature: "?"},
 	} {
 		if r.believes("a.1", proof) {
@@ -96,7 +96,7 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r := newResults(t)
 	ticket := r.submit("a", -time.Hour)
 	genuine := r.proof(r.key, "a", ticket, 0)
-	swapped := r.proof(r.other, "a", order.Ticket{Digest: ticket.Digest, Challenge: "a guess"}, 0)
+	swapped := r.proof(r.other, "a", orderformat.Ticket{Digest: ticket.Digest, Challenge: "a guess"}, 0)
 	r.believes("a", swapped)
 	swapped.Voucher = genuine.Voucher
 	r.believes("a", swapped)

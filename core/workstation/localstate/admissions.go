@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -75,7 +75,7 @@ func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
 	if err := durable.ReadJSON(s.plane.filePath(teamPendingDir, change.fileName()), &change); err != nil || change.Value == "" {
 		return join.Keys{}, err
 	}
-	audienceKey, err := order.ParseAudienceKey(change.Value)
+	audienceKey, err := orderformat.ParseAudienceKey(change.Value)
 	return join.Keys{AudienceKey: audienceKey, SigningKey: change.Key}, err
 }
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -32,7 +32,7 @@ func (p *Plane) MachineKeys() MachineKeys { return MachineKeys{p} }
 // Each machine has its own file, because fleet reads the record on every connection and there may be thousands.
 type AudienceKey struct {
 	Name string `json:"name,omitempty"` // the name that the user or the team gave the machine; can be empty
-	// Value is an order.AudienceKey in string form. It is empty if the agent is too old to support orders.
+	// Value is an orderformat.AudienceKey in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
 }
@@ -169,7 +169,7 @@ func (s MachineKeys) LearnAudienceKey(machine string, id wire.Identity) (Audienc
 		return known, err
 	}
 
-	value := order.AudienceKeyOf(id)
+	value := orderformat.AudienceKeyOf(id)
 	if value != "" || known.Version != id.Version {
 		known.Value, known.Version = value, id.Version
 	}

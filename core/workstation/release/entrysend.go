@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
@@ -82,7 +82,7 @@ func (s storedSets) EncryptedFor(source *history.Revision, m *history.Machine) (
 		return nil, err
 	}
 	to := batch.EachReceiver{OneTimeKey: oneTime.AudienceKey}
-	to.AudienceKey, _ = order.ParseAudienceKey(m.AudienceKey) // if the key is unknown, no copy matches
+	to.AudienceKey, _ = orderformat.ParseAudienceKey(m.AudienceKey) // if the key is unknown, no copy matches
 	set := s.sender.entriesOf(s.release, source)
 	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
 }
@@ -142,7 +142,7 @@ func (s *sender) encryptEntries(ctx context.Context, source batch.EachSource, ma
 			return err
 		}
 
-		audienceKey, err := order.ParseAudienceKey(known.Value)
+		audienceKey, err := orderformat.ParseAudienceKey(known.Value)
 		if err != nil {
 			continue
 		}

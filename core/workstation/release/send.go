@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
@@ -206,7 +206,7 @@ func (s *sender) checkKeyLimits(r *history.Release, job *batch.Job) error {
 		return err
 	}
 	now := time.Now()
-	if err := order.CheckAllowed(own.Signer, job.SampleOrder(now), now); err != nil {
+	if err := orderformat.CheckAllowed(own.Signer, job.SampleOrder(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
 			WithSteps(remedy.Fix("an administrator can change a key's limits with fleet team add"))
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/ssh/sshlink"
@@ -26,7 +26,7 @@ type Machine struct {
 	// Deleted marks a deleted machine. Simply removing the entry's file would not work, because a missing file has no
 	// signature.
 	Deleted     bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
-	AudienceKey string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an order.AudienceKey)
+	AudienceKey string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an orderformat.AudienceKey)
 	// Key is the machine's signing key. Only a team with a chain has it.
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels holds the labels that members signed. Only a team with a chain records them.
@@ -177,7 +177,7 @@ func (m *Machine) Check() error {
 	}
 
 	for _, address := range []string{m.AudienceKey, m.JoinAudienceKey} {
-		if _, err := order.ParseAudienceKey(address); err != nil && address != "" {
+		if _, err := orderformat.ParseAudienceKey(address); err != nil && address != "" {
 			return errors.New("the machine's encryption key is malformed")
 		}
 	}

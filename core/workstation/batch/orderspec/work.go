@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -129,13 +129,13 @@ func (w *Work) SampleOrder(env map[string]wire.Exact, input []byte, now time.Tim
 // applies those restrictions here, modifying Argv and Phases in place.
 func (w *Work) Confine(by wire.Signer, env map[string]wire.Exact, input []byte, now time.Time) error {
 	sample := w.SampleOrder(env, input, now)
-	if err := order.CheckAllowed(by, sample, now); err != nil {
+	if err := orderformat.CheckAllowed(by, sample, now); err != nil {
 		return err
 	}
 	if by.HasAllowlist() && len(w.Fetch) > 0 {
 		return errors.New("machines enforce --fetch limits only for orders that the limited key signed itself")
 	}
-	order.ApplyLimits(by, sample) // the sample shares Argv and Phases with the work
+	orderformat.ApplyLimits(by, sample) // the sample shares Argv and Phases with the work
 	w.GuardFiles = sample.GuardFiles
 	w.Replaces = sample.Replaces
 	return nil

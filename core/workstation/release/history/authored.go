@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -77,7 +77,7 @@ func (r *Release) WasAuthorAllowed(v *Revision) bool {
 		return false
 	}
 	sample := v.Content.Work.SampleOrder(v.Content.Env, v.Content.Input, r.Rights.Now)
-	return slices.ContainsFunc(r.Rights.pastRightsByKey[v.AuthorKey()], func(key wire.Signer) bool { return order.CheckLimits(key, sample) == nil })
+	return slices.ContainsFunc(r.Rights.pastRightsByKey[v.AuthorKey()], func(key wire.Signer) bool { return orderformat.CheckLimits(key, sample) == nil })
 }
 
 // VersionsDependingOn returns the versions that would be affected if the keys with these fingerprints left the team. There are two

@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
@@ -45,7 +45,7 @@ func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
 // nothing to someone who does not know the machine's audience and encryption key. It includes the file's name, so a
 // copy for a label is found only while the machine has that label.
-func copyTag(audienceKey order.AudienceKey, name string) string {
+func copyTag(audienceKey orderformat.AudienceKey, name string) string {
 	sum := sha256.Sum256([]byte(audienceKey.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
 }
@@ -217,7 +217,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	return each, name, err
 }
 
-func (s *EntrySet) sealCopy(audienceKey order.AudienceKey, name string) (*wire.OrderEach, error) {
+func (s *EntrySet) sealCopy(audienceKey orderformat.AudienceKey, name string) (*wire.OrderEach, error) {
 	entry := s.ByName[name]
 	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, audienceKey)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -59,7 +59,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		r.Objects = append(r.Objects, o)
 	}
 
-	memberSeals := func(audienceKey order.AudienceKey, digest string) {
+	memberSeals := func(audienceKey orderformat.AudienceKey, digest string) {
 		h := s.NewHeader(history.KindCopies, r.Name, set.Entries)
 		memberWrites(h, history.CopiesDoc{
 			Header: h,
@@ -68,7 +68,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		})
 	}
 
-	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTimeKey: order.AudienceKey{Audience: "admission"}}
+	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: orderformat.AudienceKey{Audience: "own"}, OneTimeKey: orderformat.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
 		each, _, err := NewEntrySet(s, r, set, now).SealedEntry(t.Context(), kiosk)

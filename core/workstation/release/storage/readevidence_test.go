@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/batch"
@@ -75,7 +75,7 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 		v := r.Latest()
 		o := wire.OrderRecord{Machine: machine, ID: v.ProvingOrderIDs(0)[0] + c.idSuffix, State: wire.OrderDone, Exit: new(0)}
 		if c.signer != nil {
-			o.Proof, _ = order.Result{Machine: machine, Order: o.ID}.Prove(c.signer, order.Ticket{})
+			o.Proof, _ = orderformat.Result{Machine: machine, Order: o.ID}.Prove(c.signer, orderformat.Ticket{})
 		}
 
 		e := readerOf(t, c.entries, o)

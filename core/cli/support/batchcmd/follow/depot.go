@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/orderformat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/system/backoff"
@@ -80,18 +80,18 @@ var ErrNotUploaded = errors.New("the machine has not uploaded it yet, or it expi
 
 // audienceKeyOf returns a machine's encryption key and audience, or the zero value if the depot cannot have output from it. d
 // may be nil.
-func (d *Depot) audienceKeyOf(machine string) order.AudienceKey {
+func (d *Depot) audienceKeyOf(machine string) orderformat.AudienceKey {
 	if d == nil || d.SkippedMachines[machine] {
-		return order.AudienceKey{}
+		return orderformat.AudienceKey{}
 	}
 	known, _ := d.AudienceKey(machine)
-	audienceKey, _ := order.ParseAudienceKey(known.Value)
+	audienceKey, _ := orderformat.ParseAudienceKey(known.Value)
 	return cmp.Or(audienceKey, d.oneTimeKeyOf(machine))
 }
 
-func (d *Depot) oneTimeKeyOf(machine string) order.AudienceKey {
+func (d *Depot) oneTimeKeyOf(machine string) orderformat.AudienceKey {
 	if d.OneTimeKeys == nil {
-		return order.AudienceKey{}
+		return orderformat.AudienceKey{}
 	}
 	keys, _ := d.OneTimeKeys(machine) // without them, the output is missing
 	return keys.AudienceKey

@@ -1,4 +1,4 @@
-// Package order encrypts orders for their machines and decrypts them there.
+// Package orderformat encrypts orders for their machines and decrypts them there.
 //
 // An order is a signed text (wire.Order). The workstation encrypts the text and its signature for the
 // machine, so the plane cannot read them. The plane still needs to know which orders are equal, which ones
@@ -30,7 +30,7 @@
 // hour after it.
 //
 // The package knows neither planes nor SSH.
-package order
+package orderformat
 
 import (
 	"bytes"
