@@ -5,11 +5,11 @@ package main
 import (
 	"os"
 
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/system/maxprocs"
 )
 
 // version is set by the build.
 var version = "dev"
 
-func main() { os.Exit(quick.Main(os.Args, version, maxprocs.UseAll)) }
+func main() { os.Exit(frontend.Main(os.Args, version, maxprocs.UseAll)) }

@@ -22,22 +22,22 @@ import (
 	"io"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // Values of Hello.Op.
 const (
-	OpStream  = "stream"    // open a stream to the agent's API socket, and return an API token
-	OpCopy    = "copy"      // sent only by older clients, and always answered with CodeDeclined
-	OpToken   = "token"     // return an API token
-	OpControl = "control"   // start, stop or restart an agent that does not answer
-	OpStatus  = "status"    // list the open connections
-	OpState   = "state"     // describe one connection, without contacting its host
-	OpStop    = "stop"      // shut down fleet-host
-	OpForget  = "forget"    // close the SSH connections to one plane's machines and drop their API tokens
-	OpRun     = quick.OpRun // run a command on behalf of the fleet launcher; see package quick
+	OpStream  = "stream"       // open a stream to the agent's API socket, and return an API token
+	OpCopy    = "copy"         // sent only by older clients, and always answered with CodeDeclined
+	OpToken   = "token"        // return an API token
+	OpControl = "control"      // start, stop or restart an agent that does not answer
+	OpStatus  = "status"       // list the open connections
+	OpState   = "state"        // describe one connection, without contacting its host
+	OpStop    = "stop"         // shut down fleet-host
+	OpForget  = "forget"       // close the SSH connections to one plane's machines and drop their API tokens
+	OpRun     = frontend.OpRun // run a command on behalf of the fleet launcher; see package frontend
 )
 
 // CodeDeclined is the error code of the answer to OpCopy. It makes the client copy the data itself, over a stream.

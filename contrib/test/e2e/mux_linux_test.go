@@ -22,7 +22,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -79,7 +79,7 @@ func runsItself(c *exec.Cmd) bool {
 
 // late reports whether a command has run so long that fleet may have stopped waiting for the mux. fleet then hands the
 // command to fleet-host.
-func late(began time.Time) bool { return time.Since(began) >= quick.BeginTimeout }
+func late(began time.Time) bool { return time.Since(began) >= frontend.BeginTimeout }
 
 func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/invocation/cmdflags"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/mux/server"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -35,9 +35,9 @@ func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.processSettings) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
-	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
-	std.HasTerminal = func() bool { return c.ClientStreams()&quick.HasTerminal != 0 }
-	std.RelaysTerminal = c.ClientStreams()&quick.StdinTerminal != 0
+	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
+	std.HasTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
+	std.RelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
 	return r.runForClient(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
@@ -27,13 +27,13 @@ type resumePoint struct {
 // maxUnsent is the maximum length of resumePoint.unsentInput, in bytes.
 const maxUnsent = 3 * frame.MaxWindow
 
-// parseRejoin parses the value of --rejoin (see quick.RejoinFlag).
+// parseRejoin parses the value of --rejoin (see frontend.RejoinFlag).
 func parseRejoin(value string) (resumePoint, error) {
 	if value == "" {
 		return resumePoint{}, nil
 	}
 
-	malformed := fault.Usagef("--%s takes SESSION@OFFSET:SIGNAL:INPUT:FILE", quick.RejoinFlag)
+	malformed := fault.Usagef("--%s takes SESSION@OFFSET:SIGNAL:INPUT:FILE", frontend.RejoinFlag)
 	session, rest, _ := strings.Cut(value, "@")
 	var numbers [4]int64
 	for i, text := range strings.SplitN(rest, ":", len(numbers)) {
@@ -63,7 +63,7 @@ func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
 	defer f.Close()
 	st, err := f.Stat()
 	if err != nil || !st.Mode().IsRegular() || st.Size() > limit {
-		return nil, fault.Usagef("invalid --%s: the file descriptor does not contain the unsent input", quick.RejoinFlag)
+		return nil, fault.Usagef("invalid --%s: the file descriptor does not contain the unsent input", frontend.RejoinFlag)
 	}
 	unsent := make([]byte, st.Size())
 	if _, err := f.ReadAt(unsent, 0); err != nil {

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -36,13 +36,13 @@ const (
 // Call is a command that the mux runs for its client, the program fleet. Package quick describes
 // how the two programs work together.
 type Call struct {
-	*quick.Request
+	*frontend.Request
 	signalRouter
 	id          string // see CommandIDOf
 	server      *Server
 	conn        net.Conn
 	pipe        *os.File
-	clientReady chan struct{} // closed when the client has sent quick.Go
+	clientReady chan struct{} // closed when the client has sent frontend.Go
 	clientGone  chan struct{} // closed when the client has disconnected
 	input       chan []byte   // the input that the client has sent
 	freeInput   chan []byte   // a buffer whose input the command has read
@@ -54,7 +54,7 @@ type Call struct {
 	autoBegin   bool  // call Begin automatically when earlyOutput is full (see EnableStreaming)
 	writeErr    error // set when the client reports that it cannot write the output
 	cancel      context.CancelCauseFunc
-	frameKind   byte   // the frame kind of the buffered output, such as quick.Stdout
+	frameKind   byte   // the frame kind of the buffered output, such as frontend.Stdout
 	frame       []byte // space for a frame header, followed by the collected output
 }
 
@@ -73,12 +73,12 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 	defer pipe.Close()
 
-	text, err := mux.ReadRawMessage(conn, quick.MaxRequest)
+	text, err := mux.ReadRawMessage(conn, frontend.MaxRequest)
 	if err != nil {
 		return
 	}
 
-	req, err := quick.ParseRequest(string(text))
+	req, err := frontend.ParseRequest(string(text))
 	if err != nil || !wire.IsSessionID(req.Session) {
 		return
 	}
@@ -109,7 +109,7 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 
 	if c.begun && ok {
 		c.flush()
-		pipe.Write(quick.AppendFrame(nil, quick.Exit, int64(exit)))
+		pipe.Write(frontend.AppendFrame(nil, frontend.Exit, int64(exit)))
 	}
 }
 
@@ -131,18 +131,18 @@ func (s *Server) runRecovering(ctx context.Context, c *Call) (exit int, ok bool)
 func (c *Call) readFrames() {
 	began := false
 	for {
-		kind, n, err := quick.ReadFrame(c.conn)
+		kind, n, err := frontend.ReadFrame(c.conn)
 		switch {
 		case err != nil:
 			return
-		case kind == quick.Go && !began:
+		case kind == frontend.Go && !began:
 			began = true
 			close(c.clientReady)
-		case kind == quick.Signal:
+		case kind == frontend.Signal:
 			c.deliver(syscall.Signal(n))
-		case kind == quick.WriteFailed:
+		case kind == frontend.WriteFailed:
 			c.recordWriteFailure(syscall.Errno(n))
-		case kind == quick.Input && n <= quick.MaxInput:
+		case kind == frontend.Input && n <= frontend.MaxInput:
 			p := c.inputBuffer(int(n))
 			if _, err := io.ReadFull(c.conn, p); err != nil {
 				return
@@ -199,9 +199,9 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCt
 		return "", nil, ctx.Err()
 	}
 
-	answer := []byte{quick.Begin}
+	answer := []byte{frontend.Begin}
 	if input {
-		answer[0] = quick.BeginRead
+		answer[0] = frontend.BeginRead
 	}
 
 	c.mu.Lock()
@@ -235,7 +235,7 @@ func (c *Call) EnableStreaming() {
 }
 
 // Stderr returns the writer for the standard error of the session.
-func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
+func (c *Call) Stderr() io.Writer { return c.Writer(frontend.Stderr) }
 
 // errNotConnected means that the command has not begun and there is no SSH connection to the machine. The command is
 // then left to fleet-host, which can show messages to the person while it connects.
@@ -298,10 +298,10 @@ func (c *Call) ReportGap(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flush()
-	c.pipe.Write(quick.AppendFrame(nil, quick.Gap, n))
+	c.pipe.Write(frontend.AppendFrame(nil, frontend.Gap, n))
 }
 
-// Writer returns a writer for one of the client's streams: quick.Stdout, quick.Stderr or quick.Notice. Before
+// Writer returns a writer for one of the client's streams: frontend.Stdout, frontend.Stderr or frontend.Notice. Before
 // Begin, up to maxEarlyOutput bytes are buffered. If Begin is never called, this buffer is discarded, because
 // fleet-host reruns the command. After Begin, notices are written at once, and other output is buffered until
 // Flush is called or maxBufferedOutput is reached.
@@ -309,12 +309,12 @@ func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
 // SetMachine tells the client which machine the command has resolved. Call it before Begin.
 func (c *Call) SetMachine(id string) error {
-	_, err := io.WriteString(c.Writer(quick.Machine), id)
+	_, err := io.WriteString(c.Writer(frontend.Machine), id)
 	return err
 }
 
 // NoticeIfInputWriter returns a writer for quick.NoticeIfInputWriter.
-func (c *Call) NoticeIfInputWriter() io.Writer { return c.Writer(quick.NoticeIfInput) }
+func (c *Call) NoticeIfInputWriter() io.Writer { return c.Writer(frontend.NoticeIfInput) }
 
 type writer struct {
 	call *Call
@@ -323,7 +323,7 @@ type writer struct {
 
 // TerminalWidth returns the width of the client's terminal (see command.TerminalWidth).
 func (w writer) TerminalWidth() int {
-	if w.kind != quick.Stdout {
+	if w.kind != frontend.Stdout {
 		return 0
 	}
 	return w.call.Request.Width
@@ -350,7 +350,7 @@ func (w writer) Write(p []byte) (int, error) {
 	}
 
 	if !c.begun {
-		c.earlyOutput = append(quick.AppendFrame(c.earlyOutput, w.kind, int64(len(p))), p...)
+		c.earlyOutput = append(frontend.AppendFrame(c.earlyOutput, w.kind, int64(len(p))), p...)
 		return len(p), nil
 	}
 
@@ -359,7 +359,7 @@ func (w writer) Write(p []byte) (int, error) {
 
 // bufferOutput adds p to the collected output. The caller holds c.mu.
 func (c *Call) bufferOutput(kind byte, p []byte) error {
-	if c.writeErr != nil && kind != quick.Notice { // notices still go through, since one may report this very error
+	if c.writeErr != nil && kind != frontend.Notice { // notices still go through, since one may report this very error
 		return c.writeErr
 	}
 
@@ -375,7 +375,7 @@ func (c *Call) bufferOutput(kind byte, p []byte) error {
 		p = p[n:]
 	}
 
-	if kind == quick.Notice || kind == quick.NoticeIfInput {
+	if kind == frontend.Notice || kind == frontend.NoticeIfInput {
 		return c.flush()
 	}
 
@@ -430,7 +430,7 @@ func (i *inputReader) Read(p []byte) (int, error) {
 			i.buf = nil
 		default:
 		}
-		if _, err := c.conn.Write([]byte{quick.Input}); err != nil {
+		if _, err := c.conn.Write([]byte{frontend.Input}); err != nil {
 			return 0, agentclient.ErrDetached // not io.EOF, because the command must not take this for the end of its input
 		}
 

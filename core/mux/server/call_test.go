@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 )
 
 // caller stands for the program fleet. The test decides which frames it sends, and when.
@@ -98,7 +98,7 @@ func callServer(t *testing.T, conf Config) *caller {
 
 func (c *caller) send(kind byte, n int64, text string) {
 	c.t.Helper()
-	if _, err := c.Write(append(quick.AppendFrame(nil, kind, n), text...)); err != nil {
+	if _, err := c.Write(append(frontend.AppendFrame(nil, kind, n), text...)); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -124,7 +124,7 @@ func (c *caller) gets(kind byte, want string) {
 
 func (c *caller) number(kind byte, want int64) {
 	c.t.Helper()
-	if k, n, err := quick.ReadFrame(c.pipe); err != nil || k != kind || n != want {
+	if k, n, err := frontend.ReadFrame(c.pipe); err != nil || k != kind || n != want {
 		c.t.Fatalf("%q %d %v, want %q %d", k, n, err, kind, want)
 	}
 }
@@ -136,8 +136,8 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 			t.Errorf("request: got %+v, want the client's HOME, directory and two arguments", c.Request)
 		}
 
-		io.WriteString(c.Writer(quick.Notice), "early")
-		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarlyOutput)); err == nil || c.Begun() {
+		io.WriteString(c.Writer(frontend.Notice), "early")
+		if _, err := c.Writer(frontend.Stdout).Write(make([]byte, maxEarlyOutput)); err == nil || c.Begun() {
 			t.Error("much output was accepted before Begin")
 		}
 
@@ -145,7 +145,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 			t.Errorf("Begin: got session %q, error %v; want the client's session ID and a begun call", session, err)
 		}
 
-		out := c.Writer(quick.Stdout)
+		out := c.Writer(frontend.Stdout)
 		io.WriteString(out, "one ")
 		io.WriteString(out, "two")
 		io.WriteString(c.Stderr(), "three")
@@ -154,15 +154,15 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		return 300
 	})
 
-	c.send(quick.Go, 0, "")
-	c.hears(quick.Begin)
-	c.gets(quick.Notice, "early")
-	c.gets(quick.Stdout, "one two")
-	c.gets(quick.Stderr, "three")
-	c.number(quick.Gap, 258)
-	c.gets(quick.Stdout, large[:maxBufferedOutput])
-	c.gets(quick.Stdout, "x")
-	c.number(quick.Exit, 300)
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.Begin)
+	c.gets(frontend.Notice, "early")
+	c.gets(frontend.Stdout, "one two")
+	c.gets(frontend.Stderr, "three")
+	c.number(frontend.Gap, 258)
+	c.gets(frontend.Stdout, large[:maxBufferedOutput])
+	c.gets(frontend.Stdout, "x")
+	c.number(frontend.Exit, 300)
 }
 
 func TestCallWithoutBeginSendsNothing(t *testing.T) {
@@ -179,7 +179,7 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 	large := strings.Repeat("x", maxEarlyOutput)
 	c := call(t, func(ctx context.Context, c *Call) int {
 		c.EnableStreaming()
-		out := c.Writer(quick.Stdout)
+		out := c.Writer(frontend.Stdout)
 		io.WriteString(out, "first")
 		if command.TerminalWidth(out) != 80 || c.Begun() {
 			t.Errorf("before any output: got %v, %v; want width 80 and a call that has not begun", command.TerminalWidth(out), c.Begun())
@@ -195,11 +195,11 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 		return 0
 	})
 
-	c.send(quick.Go, 0, "")
-	c.hears(quick.Begin)
-	c.gets(quick.Stdout, "first")
-	c.gets(quick.Stdout, large)
-	c.number(quick.Exit, 0)
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.Begin)
+	c.gets(frontend.Stdout, "first")
+	c.gets(frontend.Stdout, large)
+	c.number(frontend.Exit, 0)
 }
 
 func TestPanicEndsOnlyItsCommand(t *testing.T) {
@@ -209,8 +209,8 @@ func TestPanicEndsOnlyItsCommand(t *testing.T) {
 		}
 		panic("a fault in a command")
 	})
-	c.send(quick.Go, 0, "")
-	c.hears(quick.Begin)
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.Begin)
 	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-host continues the command
 		t.Errorf("io.ReadAll(c.pipe): got %q, error %v; want nothing and no error", b, err)
 	}
@@ -272,15 +272,15 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 			t.Errorf("io.WriteString: got %v, want syscall.ENOSPC", err)
 		}
 
-		io.WriteString(c.Writer(quick.Notice), "full")
+		io.WriteString(c.Writer(frontend.Notice), "full")
 		return 1
 	})
 
-	c.send(quick.Go, 0, "")
-	c.hears(quick.Begin)
-	c.send(quick.WriteFailed, int64(syscall.ENOSPC), "")
-	c.gets(quick.Notice, "full")
-	c.number(quick.Exit, 1)
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.Begin)
+	c.send(frontend.WriteFailed, int64(syscall.ENOSPC), "")
+	c.gets(frontend.Notice, "full")
+	c.number(frontend.Exit, 1)
 }
 
 func TestInputIsRequestedWhenItIsRead(t *testing.T) {
@@ -303,14 +303,14 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 		return 0
 	})
 
-	c.send(quick.Go, 0, "")
-	c.hears(quick.BeginRead)
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.BeginRead)
 	for _, text := range []string{"one ", "two", ""} {
-		c.hears(quick.Input)
-		c.send(quick.Input, int64(len(text)), text)
+		c.hears(frontend.Input)
+		c.send(frontend.Input, int64(len(text)), text)
 	}
 
-	c.hears(quick.Input)
+	c.hears(frontend.Input)
 	c.Close()
 }
 
@@ -325,7 +325,7 @@ func TestSignalsReachCommand(t *testing.T) {
 		defer c.Notify(got, syscall.SIGTERM)()
 
 		<-ctx.Done()
-		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxBufferedOutput+1)); err == nil || errors.Is(err, syscall.EPIPE) {
+		if _, err := c.Writer(frontend.Stdout).Write(bytes.Repeat([]byte("x"), maxBufferedOutput+1)); err == nil || errors.Is(err, syscall.EPIPE) {
 			t.Errorf("%v: the loss of the client must not look like a closed pipe", err)
 		}
 
@@ -336,10 +336,10 @@ func TestSignalsReachCommand(t *testing.T) {
 		return 0
 	})
 
-	c.send(quick.Go, 0, "")
-	c.hears(quick.Begin)
-	c.send(quick.Signal, int64(syscall.SIGINT), "")
-	c.send(quick.Signal, int64(syscall.SIGTERM), "")
+	c.send(frontend.Go, 0, "")
+	c.hears(frontend.Begin)
+	c.send(frontend.Signal, int64(syscall.SIGINT), "")
+	c.send(frontend.Signal, int64(syscall.SIGTERM), "")
 	close(begun)
 	if s := <-got; s != syscall.SIGTERM {
 		t.Errorf("got %v, want syscall.SIGTERM", s)
@@ -356,10 +356,10 @@ func TestSignalsReachCommand(t *testing.T) {
 func TestInvalidFramesCloseConnection(t *testing.T) {
 	for name, send := range map[string]func(*caller){
 		"unknown":          func(c *caller) { c.send('?', 0, "") },
-		"Go twice":         func(c *caller) { c.send(quick.Go, 0, ""); c.send(quick.Go, 0, "") },
-		"negative":         func(c *caller) { c.send(quick.Signal, -1, "") },
-		"too much input":   func(c *caller) { c.send(quick.Input, quick.MaxInput+1, "") },
-		"input not wanted": func(c *caller) { c.send(quick.Input, 0, ""); c.send(quick.Input, 0, "") },
+		"Go twice":         func(c *caller) { c.send(frontend.Go, 0, ""); c.send(frontend.Go, 0, "") },
+		"negative":         func(c *caller) { c.send(frontend.Signal, -1, "") },
+		"too much input":   func(c *caller) { c.send(frontend.Input, frontend.MaxInput+1, "") },
+		"input not wanted": func(c *caller) { c.send(frontend.Input, 0, ""); c.send(frontend.Input, 0, "") },
 	} {
 		ended := make(chan struct{})
 		c := call(t, func(ctx context.Context, c *Call) int {

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/askpass"
@@ -100,7 +100,7 @@ func (a *requester) awaitDial(ctx context.Context, t *dialAttempt) error {
 // sendOutput forwards a connection helper's output to the client.
 func (a *requester) sendOutput(text []byte) {
 	if a.conn == nil {
-		a.call.Writer(quick.Notice).Write(text)
+		a.call.Writer(frontend.Notice).Write(text)
 		return
 	}
 	a.mu.Lock()

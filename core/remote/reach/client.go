@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/mux/frontend"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -27,7 +27,7 @@ type MuxClient interface {
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
 	Stderr() io.Writer
 	// ClientStreams describes the streams of the client process.
-	ClientStreams() quick.StreamFlags
+	ClientStreams() frontend.StreamFlags
 	// NoticeIfInputWriter returns a writer for a message that the client prints once, and only if its standard input has data.
 	NoticeIfInputWriter() io.Writer
 	// ReportGap reports that n bytes of the session's output are missing.

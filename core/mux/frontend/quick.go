@@ -1,4 +1,4 @@
-// Package quick implements the program fleet, and its protocol with the mux. A short command spends
+// Package frontend implements the program fleet, and its protocol with the mux. A short command spends
 // most of its time on program startup, as library code is paged in. fleet therefore links almost no
 // libraries, and hands the command to the mux, a fleet-host that is already running and has open connections.
 // fleet itself only connects the command to the user's terminal:
@@ -33,7 +33,7 @@
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
 //     the mux ends, fleet-host sends the part that the session has not received, so no input is
 //     repeated or lost.
-//   - fleet catches signals before it sends the frame quick.Go, which allows the session to start.
+//   - fleet catches signals before it sends the frame frontend.Go, which allows the session to start.
 //     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
 //     that none is lost.
 //   - Every wait has a deadline, except waiting for the command to end and waiting for the user's
@@ -41,7 +41,7 @@
 //
 // The package does not import fmt or any other package that is slow to start. It does not know
 // machines, planes or SSH.
-package quick
+package frontend
 
 import (
 	"errors"
