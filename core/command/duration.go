@@ -3,14 +3,14 @@ package command
 import (
 	"time"
 
-	"fleet.example/fleet/core/text/span"
+	"fleet.example/fleet/core/text/parseduration"
 )
 
 // durationValue is the value of a Duration flag.
 type durationValue struct{ d time.Duration }
 
 func (s *durationValue) Set(v string) error {
-	d, err := span.Parse(v)
+	d, err := parseduration.Parse(v)
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
 		storeValue: func(v *cli.Context) { *into = N(v.Int64(name)) }}
 }
 
-// Duration declares a flag that takes a duration in the format of span.Parse.
+// Duration declares a flag that takes a duration in the format of parseduration.Parse.
 func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
 	return Flag{kind: durationFlag, name: name, usage: usage, defaultText: (&durationValue{initial}).String(),
 		storeValue: func(v *cli.Context) { *into = v.Generic(name).(*durationValue).d }}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet.example/fleet/core/text/span"
+	"fleet.example/fleet/core/text/parseduration"
 )
 
 // parseFlags reads the values of the flags from the command line and the environment.
@@ -61,7 +61,7 @@ func (f *Flag) toCLIFlag() cli.Flag {
 		initial, _ := strconv.Atoi(f.defaultText) // "" stands for 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &CountOrPercent{N: initial}}
 	case durationFlag:
-		initial, _ := span.Parse(f.defaultText) // "" means 0
+		initial, _ := parseduration.Parse(f.defaultText) // "" means 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &durationValue{initial}}
 	case choiceFlag:
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.defaultText, f.allowed}}

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/parseduration"
 	"fleet.example/fleet/core/text/parsetime"
 	"fleet.example/fleet/core/text/phrase"
-	"fleet.example/fleet/core/text/span"
 )
 
 // ParseSince returns the past time that the value of --since names, as a duration before now or in RFC 3339. It returns
@@ -25,7 +25,7 @@ func ParseTime(flag, text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if d, err := span.Parse(text); err == nil {
+	if d, err := parseduration.Parse(text); err == nil {
 		return now.Add(-d), nil
 	}
 

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/parseduration"
 	"fleet.example/fleet/core/text/parsetime"
-	"fleet.example/fleet/core/text/span"
 )
 
 // DefaultExpiry is how long an order waits for its machine without --expires.
@@ -124,7 +124,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 
 // parseTime reads a duration from now, a time in the format of RFC 3339, or a local date with an optional time.
 func parseTime(text string, now time.Time) (t time.Time, relative bool, err error) {
-	if d, err := span.Parse(text); err == nil {
+	if d, err := parseduration.Parse(text); err == nil {
 		return now.Add(d), true, nil
 	}
 	t, err = parsetime.ParseUnambiguous(text, now.Location())

@@ -1,5 +1,5 @@
-// Package span reads durations as users type them. It must not know flags.
-package span
+// Package parseduration reads durations as users type them. It must not know flags.
+package parseduration
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package span
+package parseduration
 
 import "testing"
 
