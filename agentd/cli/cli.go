@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
-	"fleet.example/fleet/core/system/inherited"
+	"fleet.example/fleet/core/system/inheritedfd"
 )
 
 // Main runs one command and returns its exit code.
@@ -31,7 +31,7 @@ func App(version string) *command.App {
 		Name: "agentd", Summary: "connect this machine to its plane, and let users run commands on it", Version: version, Examples: examples,
 		Flags: new(globalOptions).flags(),
 		WrapRun: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
-			inherited.CloseOnExec() // enroll, start and other commands leave processes in the background
+			inheritedfd.CloseOnExec() // enroll, start and other commands leave processes in the background
 			return run(ctx)
 		},
 		Commands: []*command.Command{

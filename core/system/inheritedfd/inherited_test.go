@@ -1,4 +1,4 @@
-package inherited
+package inheritedfd
 
 import (
 	"os"

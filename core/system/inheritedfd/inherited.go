@@ -1,8 +1,8 @@
-// Package inherited keeps background processes from holding their caller's file descriptors. A job that runs under
+// Package inheritedfd keeps background processes from holding their caller's file descriptors. A job that runs under
 // flock(1) passes its lock to every child, and cannot run again until the last of them has closed it.
 //
 // The package must not know which process it serves.
-package inherited
+package inheritedfd
 
 import (
 	"os"
