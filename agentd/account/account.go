@@ -102,22 +102,22 @@ func (a Account) ExpandHome(path string) string {
 	return path
 }
 
-// inheritedVariables lists variables that are copied from agentd's environment to a session.
-var inheritedVariables = []string{"LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "LC_TIME", "LC_NUMERIC", "LC_COLLATE", "TZ"}
+// passthroughEnvVars lists variables that are copied from agentd's environment to a session.
+var passthroughEnvVars = []string{"LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "LC_TIME", "LC_NUMERIC", "LC_COLLATE", "TZ"}
 
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Environ returns the environment of a new session, before the variables that the client requested are added.
-// It resembles the environment of a new login. Only PATH, TMPDIR and the variables in inheritedVariables are copied
+// SessionEnviron returns the environment of a new session, before the variables that the client requested are added.
+// It resembles the environment of a new login. Only PATH, TMPDIR and the variables in passthroughEnvVars are copied
 // from agentd's own environment.
-func (a Account) Environ(getenv func(string) string) []string {
+func (a Account) SessionEnviron(getenv func(string) string) []string {
 	path := getenv("PATH")
 	if path == "" {
 		path = defaultPath
 	}
 
 	env := []string{"HOME=" + a.Home, "USER=" + a.Name, "LOGNAME=" + a.Name, "SHELL=" + a.Shell, "PATH=" + path}
-	for _, k := range inheritedVariables {
+	for _, k := range passthroughEnvVars {
 		if v := getenv(k); v != "" {
 			env = append(env, k+"="+v)
 		}

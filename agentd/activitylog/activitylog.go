@@ -41,31 +41,31 @@ import (
 
 const (
 	// repeatWindow is how long AddUnlessRecent skips an equal activity, and maxRecent how many activities it remembers.
-	repeatWindow  = 10 * time.Minute
-	maxRecent     = 64
-	maxNameBytes  = 128 // bytes
-	syslogTimeout = 100 * time.Millisecond
+	repeatWindow      = 10 * time.Minute
+	maxRecent         = 64
+	maxActorNameBytes = 128 // bytes
+	syslogTimeout     = 100 * time.Millisecond
 	// authprivInfo is the priority of a line for syslog (RFC 3164, section 4.1.1).
 	authprivInfo = 10<<3 | 6
 )
 
-// Record is the activity record of one agent. It is safe for concurrent use. A nil Record records nothing.
-type Record struct {
+// Recorder is the activity record of one agent. It is safe for concurrent use. A nil Recorder records nothing.
+type Recorder struct {
 	Path         string
 	SyslogSocket string // the path of syslog's socket, or ""
-	Log          hclog.Logger
+	Logger       hclog.Logger
 
 	mu             sync.Mutex
 	writesFailing  bool
-	recentAddTimes map[string]time.Time
+	lastAddedByKey map[string]time.Time
 }
 
-// InDataDir returns the record of the agent with this data directory.
-func InDataDir(data string, log hclog.Logger) *Record {
-	return &Record{Path: filepath.Join(data, agentpath.ActivityFile), SyslogSocket: systemSyslog(), Log: log}
+// NewRecorder returns the record of the agent with this data directory.
+func NewRecorder(data string, log hclog.Logger) *Recorder {
+	return &Recorder{Path: filepath.Join(data, agentpath.ActivityFile), SyslogSocket: syslogSocketPath(), Logger: log}
 }
 
-func systemSyslog() string {
+func syslogSocketPath() string {
 	if runtime.GOOS == "darwin" {
 		return "/var/run/syslog"
 	}
@@ -81,7 +81,7 @@ func WithActor(ctx context.Context, by wire.Actor) context.Context {
 }
 
 func truncateName(name string) string {
-	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+	return strings.ToValidUTF8(name[:min(len(name), maxActorNameBytes)], "")
 }
 
 // ActorOf returns the person of WithActor, or an unknown one.
@@ -91,8 +91,8 @@ func ActorOf(ctx context.Context) wire.Actor {
 	return by
 }
 
-// Result returns a value of wire.Activity.Result.
-func Result(succeeded bool) string {
+// ResultText returns a value of wire.Activity.Result.
+func ResultText(succeeded bool) string {
 	if succeeded {
 		return "ok"
 	}
@@ -100,47 +100,47 @@ func Result(succeeded bool) string {
 }
 
 // Add records that the person of ctx begins an activity now.
-func (r *Record) Add(ctx context.Context, a wire.Activity) {
+func (r *Recorder) Add(ctx context.Context, a wire.Activity) {
 	if r == nil {
 		return
 	}
 	a.At = wire.Time{Time: time.Now()}
 	a.By = ActorOf(ctx)
-	r.write(a)
+	r.appendActivity(a)
 	r.sendToSyslog(a)
 }
 
-// AddAgentAction records that the person of ctx has stopped or started the agent.
-func (r *Record) AddAgentAction(ctx context.Context, verb string) {
-	r.Add(ctx, wire.Activity{Kind: wire.ActivityAgent, Argv: []string{verb}, Result: Result(true)})
+// AddAgentStartOrStop records that the person of ctx has stopped or started the agent.
+func (r *Recorder) AddAgentStartOrStop(ctx context.Context, verb string) {
+	r.Add(ctx, wire.Activity{Kind: wire.ActivityAgent, Argv: []string{verb}, Result: ResultText(true)})
 }
 
 // AddUnlessRecent is like Add, but skips a recent repetition. A forward would otherwise have a line for each connection.
-func (r *Record) AddUnlessRecent(ctx context.Context, a wire.Activity) {
-	if r != nil && r.isNew(fmt.Sprint(ActorOf(ctx), a)) {
+func (r *Recorder) AddUnlessRecent(ctx context.Context, a wire.Activity) {
+	if r != nil && r.markIfNotRecent(fmt.Sprint(ActorOf(ctx), a)) {
 		r.Add(ctx, a)
 	}
 }
 
-func (r *Record) isNew(key string) bool {
+func (r *Recorder) markIfNotRecent(key string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.recentAddTimes[key]) < repeatWindow {
+	if time.Since(r.lastAddedByKey[key]) < repeatWindow {
 		return false
 	}
-	if r.recentAddTimes == nil || len(r.recentAddTimes) >= maxRecent {
-		r.recentAddTimes = map[string]time.Time{}
+	if r.lastAddedByKey == nil || len(r.lastAddedByKey) >= maxRecent {
+		r.lastAddedByKey = map[string]time.Time{}
 	}
-	r.recentAddTimes[key] = time.Now()
+	r.lastAddedByKey[key] = time.Now()
 	return true
 }
 
 // AddEnd records how an activity has ended, and reports whether the line is written. "exit" can be nil.
-func (r *Record) AddEnd(id string, at time.Time, result string, exit *int) bool {
-	return r != nil && r.write(wire.Activity{ID: id, EndedAt: wire.Time{Time: at}, Result: result, Exit: exit})
+func (r *Recorder) AddEnd(id string, at time.Time, result string, exit *int) bool {
+	return r != nil && r.appendActivity(wire.Activity{ID: id, EndedAt: wire.Time{Time: at}, Result: result, Exit: exit})
 }
 
-func (r *Record) write(a wire.Activity) bool {
+func (r *Recorder) appendActivity(a wire.Activity) bool {
 	line, err := json.Marshal(a)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,18 +148,18 @@ func (r *Record) write(a wire.Activity) bool {
 		err = r.appendLine(append(line, '\n'))
 	}
 	if err != nil && !r.writesFailing {
-		r.Log.Warn("cannot write the activity record", "error", err)
+		r.Logger.Warn("cannot write the activity record", "error", err)
 	}
 	r.writesFailing = err != nil
 	return err == nil
 }
 
 // open does not wait if the file has been replaced by a FIFO.
-func (r *Record) open(flags int) (*os.File, error) {
+func (r *Recorder) open(flags int) (*os.File, error) {
 	return os.OpenFile(r.Path, flags|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
 }
 
-func (r *Record) appendLine(line []byte) error {
+func (r *Recorder) appendLine(line []byte) error {
 	f, err := r.open(os.O_RDWR | os.O_CREATE | os.O_APPEND)
 	if err != nil {
 		return err
@@ -186,7 +186,7 @@ func (r *Record) appendLine(line []byte) error {
 }
 
 // replaceFile gives the file a new content. Readers skip its first line if that is incomplete.
-func (r *Record) replaceFile(content io.Reader) error {
+func (r *Recorder) replaceFile(content io.Reader) error {
 	next, err := durable.CreateTemp(filepath.Split(r.Path))
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (r *Record) replaceFile(content io.Reader) error {
 }
 
 // sendToSyslog ignores errors, because many machines have no syslog. Package log/syslog would wait without a deadline.
-func (r *Record) sendToSyslog(a wire.Activity) {
+func (r *Recorder) sendToSyslog(a wire.Activity) {
 	if r.SyslogSocket == "" {
 		return
 	}
@@ -216,7 +216,7 @@ func (r *Record) sendToSyslog(a wire.Activity) {
 
 // WriteSince copies the lines from a time on to w, and skips damaged ones. It always copies the oldest activity, which shows
 // how far the record reaches.
-func (r *Record) WriteSince(w io.Writer, since time.Time) error {
+func (r *Recorder) WriteSince(w io.Writer, since time.Time) error {
 	if r == nil {
 		return nil
 	}

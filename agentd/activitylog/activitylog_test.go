@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func recordWith(t *testing.T, content string) *Record {
-	r := &Record{Path: filepath.Join(t.TempDir(), "record"), Log: hclog.NewNullLogger()}
+func recordWith(t *testing.T, content string) *Recorder {
+	r := &Recorder{Path: filepath.Join(t.TempDir(), "record"), Logger: hclog.NewNullLogger()}
 	if err := os.WriteFile(r.Path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return r
 }
 
-func linesSince(t *testing.T, r *Record, since time.Time) string {
+func linesSince(t *testing.T, r *Recorder, since time.Time) string {
 	var out strings.Builder
 	if err := r.WriteSince(&out, since); err != nil {
 		t.Fatal(err)

@@ -8,35 +8,35 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxFilesText limits the paths of one copy, in bytes of JSON, so that large copies do not displace the rest of the record.
-const maxFilesText = 4 << 10
+// maxPathListBytes limits the paths of one copy, in bytes of JSON, so that large copies do not displace the rest of the record.
+const maxPathListBytes = 4 << 10
 
 // WrittenFiles collects the paths that a copy writes. It is safe for concurrent use.
 type WrittenFiles struct {
-	mu        sync.Mutex
-	paths     []string
-	pathBytes int
-	omitted   int
+	mu               sync.Mutex
+	paths            []string
+	encodedPathBytes int
+	omittedCount     int
 }
 
 // Add lists a path, or only counts it if the list is full.
 func (f *WrittenFiles) Add(path string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.omitted == 0 {
+	if f.omittedCount == 0 {
 		text, _ := json.Marshal(path) // every string has an encoding
-		f.pathBytes += len(text) + len(",")
+		f.encodedPathBytes += len(text) + len(",")
 	}
-	if f.pathBytes > maxFilesText {
-		f.omitted++
+	if f.encodedPathBytes > maxPathListBytes {
+		f.omittedCount++
 		return
 	}
 	f.paths = append(f.paths, path)
 }
 
 // AddCopyEnd records that a copy has ended now.
-func (r *Record) AddCopyEnd(id string, succeeded bool, written *WrittenFiles) {
+func (r *Recorder) AddCopyEnd(id string, succeeded bool, written *WrittenFiles) {
 	if r != nil {
-		r.write(wire.Activity{ID: id, EndedAt: wire.Time{Time: time.Now()}, Result: Result(succeeded), Files: written.paths, MoreFiles: written.omitted})
+		r.appendActivity(wire.Activity{ID: id, EndedAt: wire.Time{Time: time.Now()}, Result: ResultText(succeeded), Files: written.paths, MoreFiles: written.omittedCount})
 	}
 }

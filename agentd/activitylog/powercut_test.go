@@ -9,7 +9,7 @@ import (
 
 func TestShortenedRecordIsFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		r := &Record{Path: disk.Watch(t.TempDir()) + "/activity"}
+		r := &Recorder{Path: disk.Watch(t.TempDir()) + "/activity"}
 		if err := r.replaceFile(strings.NewReader("line\n")); err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // AddSignerChanges records each key that was added or removed, or has other rights.
-func (r *Record) AddSignerChanges(ctx context.Context, before, after []wire.Signer) {
+func (r *Recorder) AddSignerChanges(ctx context.Context, before, after []wire.Signer) {
 	for _, key := range after {
 		switch i := indexOfKey(before, key); {
 		case i < 0:
@@ -27,11 +27,11 @@ func (r *Record) AddSignerChanges(ctx context.Context, before, after []wire.Sign
 }
 
 // AddSignerAction records an operation on one key.
-func (r *Record) AddSignerAction(ctx context.Context, verb string, key wire.Signer) {
+func (r *Recorder) AddSignerAction(ctx context.Context, verb string, key wire.Signer) {
 	r.Add(ctx, wire.Activity{
 		Kind:   wire.ActivitySigners,
 		Argv:   []string{verb, key.Fingerprint, string(key.Kind()), truncateName(key.Comment)},
-		Result: Result(true),
+		Result: ResultText(true),
 	})
 }
 

@@ -1,7 +1,7 @@
 // Package agent connects the parts of agentd and decides when it exits.
 //
 // agentd exits in only five cases (R29): it is stopped explicitly, it hands over to another program in a
-// restart or update, it must pick up new groups (see IsRestartingForGroups), it receives a signal, or a new installation
+// restart or update, it must pick up new groups (see RestartIfGroupsChanged), it receives a signal, or a new installation
 // has replaced its data directory. A refusal from the plane, an error, a full disk, a missing network or a
 // missing socket directory never makes it exit. It reports such a state and tries again. If it hangs, it crashes
 // on purpose (see heartbeat).
@@ -13,7 +13,7 @@
 // On a restart, agentd reports the restart to the plane. The process then replaces its program
 // (execve) with the version that the symbolic link `current` names. This does not depend on the
 // service manager. An update works in the same way, but starts a version that `current` does not
-// name yet (see Trial).
+// name yet (see UpdateTrial).
 package agent
 
 import (
@@ -86,106 +86,106 @@ type Agent struct {
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int
-	// ChildPIDs lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
+	// PIDsToReap lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
 	// it sets the field before Run and passes the final value to the restarted agentd.
-	ChildPIDs []int
-	// GroupsAtStart holds the group IDs that the account had when the process started (login.Groups.AtStart). Like
-	// ChildPIDs, it is passed on to the restarted agentd.
+	PIDsToReap []int
+	// GroupsAtStart holds the group IDs that the account had when the process started (login.GroupWatcher.AccountGroupsAtStart). Like
+	// PIDsToReap, it is passed on to the restarted agentd.
 	GroupsAtStart []int
-	// Sockets holds the listening sockets that stay open during a restart. The caller sets the field before Run
+	// HandoverSockets holds the listening sockets that stay open during a restart. The caller sets the field before Run
 	// and passes the final value to the restarted agentd.
-	Sockets *Sockets
-	// Trial is the version to start after Run returns. If Trial is empty, the caller starts the version that
+	HandoverSockets *HandoverSockets
+	// NextTrial is the version to start after Run returns. If NextTrial is empty, the caller starts the version that
 	// the `current` symlink points to.
-	Trial Trial
+	NextTrial UpdateTrial
 	// LoopbackAddr is the address of the loopback port. If it is empty, the address is read from the file
 	// `listen` in the data directory. Without that file, there is no loopback port.
 	LoopbackAddr string
-	// RepairedFiles is the result of Repair, which the caller runs before Run.
-	RepairedFiles []string
+	// FilesRepairedAtStart is the result of RepairDataFiles, which the caller runs before Run.
+	FilesRepairedAtStart []string
 
 	serviceRecord wire.ServiceRecord
 	hostname      string
 	startedAt     time.Time
 	programDir    string               // directory of agentd, agentd-shim and agentd-probes
-	plugins       []wire.MachinePlugin // the plugins of vendors in that directory
+	vendorPlugins []wire.MachinePlugin // the plugins of vendors in that directory
 
-	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.isDataDirReplaced
+	dataDirLock, lockedDataDir *os.File // nil until the data directory is locked; see Agent.isDataDirReplaced
 
-	credentials        *credential.Store
-	certs              *certificate.Store
-	checkInLoop        atomic.Pointer[checkin.Loop]
-	probes             *readiness.Keeper
-	capacity           *capacity.Reader
-	facts              *facts.Reader
-	health             *health.Keeper
-	releases           *release.Keeper
-	releaseErrLogged   atomic.Bool // the log has the last failure of resolveReleaseAttempts
-	sessions           *session.Manager
-	workspaces         *workspace.Manager
-	orderRunner        atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
-	journalOpenTried   <-chan struct{}              // see awaitRunner
-	depotWatch         depotwatch.Watcher
-	depotPorts         depot.PortHistory
-	uploads            *outputupload.Uploader
-	tokens             *token.Set
-	groups             *login.Groups
-	groupExitOnce      sync.Once // makes IsRestartingForGroups trigger the exit only once
-	draining           atomic.Bool
-	stopLatched        atomic.Bool
-	socketErr          atomic.Pointer[string]
-	factsWrittenAt     atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
-	unwritableBlocker  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
-	loopbackErr        atomic.Pointer[string]
-	proxy              atomic.Pointer[proxyState]
-	proxyWatch         proxywatch.Watcher
-	proxySource        *proxy.Source
-	signerReport       atomic.Pointer[signerReport] // never nil after setUp
-	readSignersMu      sync.Mutex                   // keeps an earlier report from replacing a later one
-	ordersErr          atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
-	servedLoopbackAddr atomic.Pointer[string]       // address on which the loopback port is served
-	handingOver        atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+	credentials           *credential.Store
+	certs                 *certificate.Store
+	checkInLoop           atomic.Pointer[checkin.Loop]
+	readinessProbes       *readiness.Keeper
+	capacity              *capacity.Monitor
+	facts                 *facts.Collector
+	healthChecks          *health.Keeper
+	releases              *release.Keeper
+	releaseErrLogged      atomic.Bool // the log has the last failure of resolveReleaseAttempts
+	sessions              *session.Manager
+	workspaces            *workspace.Manager
+	orderRunner           atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	journalOpenTried      <-chan struct{}              // see awaitOrderRunner
+	depotWatch            depotwatch.Watcher
+	depotPortHistory      depot.PortHistory
+	outputUploader        *outputupload.Uploader
+	apiTokens             *token.Set
+	groupWatcher          *login.GroupWatcher
+	groupRestartOnce      sync.Once // makes RestartIfGroupsChanged trigger the exit only once
+	draining              atomic.Bool
+	stoppedByUser         atomic.Bool
+	socketErr             atomic.Pointer[string]
+	probeFactsWrittenAt   atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
+	diskUnwritableBlocker atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
+	loopbackErr           atomic.Pointer[string]
+	proxy                 atomic.Pointer[proxyState]
+	proxyWatch            proxywatch.Watcher
+	proxySource           *proxy.Source
+	signerReport          atomic.Pointer[signerReport] // never nil after setUp
+	signerReportMu        sync.Mutex                   // keeps an earlier report from replacing a later one
+	orderJournalErr       atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
+	servedLoopbackAddr    atomic.Pointer[string]       // address on which the loopback port is served
+	handingOver           atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
-	bootCount         int64                  // see wire.CheckBody.Boots
-	volatileReason    atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
-	planeSawDiskReset atomic.Bool            // the plane has seen that a boot undid changes to the data directory
+	bootCount          int64                  // see wire.CheckBody.Boots
+	volatileDiskReason atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
+	planeSawDiskReset  atomic.Bool            // the plane has seen that a boot undid changes to the data directory
 
-	repairs           repairState
-	journalLostAt     atomic.Pointer[time.Time]      // nil unless the journal of orders was lost
-	cachedSigningKey  atomic.Pointer[machinekey.Key] // see signingKey
-	intactJournalInfo fs.FileInfo                    // the journal's file when repairJournalIfChanged last found it intact
+	fileRepairs           repairState
+	journalLostAt         atomic.Pointer[time.Time]      // nil unless the journal of orders was lost
+	cachedSigningKey      atomic.Pointer[machinekey.Key] // see signingKey
+	lastIntactJournalStat fs.FileInfo                    // the journal's file when repairJournalIfChanged last found it intact
 
-	logRequests, probeRequests *requestHandler
+	logRequests, probeRequests *planeRequestHandler
 
-	actions chan action // requests to the main loop in Run
+	lifecycleActions chan lifecycleAction // requests to the main loop in Run
 
-	mu               sync.Mutex
-	stopReason       string // announced reason for the next stop; see stopReasonLifetime
-	stopReasonExpiry time.Time
+	mu                sync.Mutex
+	pendingStopReason string // announced reason for the next stop; see stopReasonLifetime
+	stopReasonExpiry  time.Time
 }
 
-// action is a request to the main loop in Run.
-type action struct {
-	kind       string // actionStop, actionStart, actionRestart or actionExit
-	reason     string
-	trial      Trial
-	fromSignal bool // a signal caused this action, so the process must exit
+// lifecycleAction is a request to the main loop in Run.
+type lifecycleAction struct {
+	kind        string // actionStop, actionStart, actionRestart or actionExitReplaced
+	reason      string
+	updateTrial UpdateTrial
+	fromSignal  bool // a signal caused this action, so the process must exit
 }
 
 const (
-	actionStop    = "stop"
-	actionStart   = "start"
-	actionRestart = "restart"
-	actionExit    = "leave" // exit because the data directory was replaced
+	actionStop         = "stop"
+	actionStart        = "start"
+	actionRestart      = "restart"
+	actionExitReplaced = "leave" // exit because the data directory was replaced
 )
 
-// ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that the
+// ErrReexec tells the caller of Run to exec the version in NextTrial or, if that is empty, the version that the
 // `current` symlink points to.
-var ErrHandoff = errors.New("restart")
+var ErrReexec = errors.New("restart")
 
 // Run runs the agent until an explicit stop, a restart, an update or a signal (R29).
 func (a *Agent) Run(ctx context.Context) (err error) {
-	restartedInPlace := a.Sockets != nil && a.Sockets.String() != "" // by a user's restart or update, not by the service manager
+	restartedInPlace := a.HandoverSockets != nil && a.HandoverSockets.String() != "" // by a user's restart or update, not by the service manager
 	pings, stopHeartbeat := a.startHeartbeat()
 	defer stopHeartbeat()
 
@@ -207,7 +207,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		// receive it. In that case, this process exits instead of restarting.
 		select {
 		case sig := <-signals:
-			if errors.Is(err, ErrHandoff) && sig != syscall.SIGHUP {
+			if errors.Is(err, ErrReexec) && sig != syscall.SIGHUP {
 				err = nil
 			}
 		default:
@@ -221,33 +221,33 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	a.journalOpenTried = opening.Done()
 	var wg sync.WaitGroup
 	wg.Go(func() { a.capacity.Run(rctx) })
-	wg.Go(func() { a.probes.Run(rctx) })
-	wg.Go(func() { a.health.Serve(rctx) })
+	wg.Go(func() { a.readinessProbes.Run(rctx) })
+	wg.Go(func() { a.healthChecks.RunPeriodically(rctx) })
 	wg.Go(func() { a.serveProbeRequests(rctx) })
 	wg.Go(func() { a.serveLogRequests(rctx) })
 	wg.Go(func() { a.serveSockets(rctx) })
-	wg.Go(func() { a.sessions.Reap(rctx) })
+	wg.Go(func() { a.sessions.ReapHostsLoop(rctx) })
 	wg.Go(func() { a.runOrders(rctx, tried) })
-	wg.Go(func() { a.uploads.Run(rctx) })
+	wg.Go(func() { a.outputUploader.Run(rctx) })
 	wg.Go(func() { a.depotWatch.Run(rctx) })
 	wg.Go(func() { a.proxyWatch.Run(rctx) })
 
-	wg.Go(func() { a.maintainGuard(rctx, restartedInPlace) })
+	wg.Go(func() { a.repairGuardAndService(rctx, restartedInPlace) })
 	defer func() {
-		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.isDataDirReplaced())
+		a.handingOver.Store(errors.Is(err, ErrReexec) || a.isDataDirReplaced())
 		cancel()
 		wg.Wait()
 		a.sessions.Close()
-		a.ChildPIDs, a.GroupsAtStart = a.sessions.ChildPIDs(), a.groups.AtStart
+		a.PIDsToReap, a.GroupsAtStart = a.sessions.UnreapedHostPIDs(), a.groupWatcher.AccountGroupsAtStart
 	}()
 
 	checkIns := a.startCheckIns()
 	a.notifySystemd(daemon.SdNotifyReady)
-	a.Log.Info("agentd is running", "version", a.Version, "machine", a.credentials.Machine(), "pid", os.Getpid())
+	a.Log.Info("agentd is running", "version", a.Version, "machine", a.credentials.MachineID(), "pid", os.Getpid())
 	// Do not notify the service manager of a stop during a restart. It would kill this process, which the
 	// restarted agentd reuses.
 	defer func() {
-		if !errors.Is(err, ErrHandoff) {
+		if !errors.Is(err, ErrReexec) {
 			a.notifySystemd(daemon.SdNotifyStopping)
 		}
 	}()
@@ -256,29 +256,29 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	defer recheck.Stop()
 
 	for {
-		var next action
+		var next lifecycleAction
 		select {
 		case <-ctx.Done():
-			next = action{kind: actionStop, reason: wire.ReasonSignal}
+			next = lifecycleAction{kind: actionStop, reason: wire.ReasonSignal}
 		case <-pings:
 			a.checkInBody() // takes the locks that a check-in needs, so that a deadlock on one of them stops the heartbeat
 			continue
 		case <-recheck.C:
 			if a.isDataDirReplaced() {
-				next = action{kind: actionExit}
+				next = lifecycleAction{kind: actionExitReplaced}
 				break
 			}
 
-			if a.unwritableBlocker.Load() != nil {
-				a.probes.ProbeSoon() // each probe run tests whether the disk is writable again
+			if a.diskUnwritableBlocker.Load() != nil {
+				a.readinessProbes.ProbeSoon() // each probe run tests whether the disk is writable again
 			}
 
 			a.capacity.MeasureSoon()
-			a.health.PollDir()
-			a.probes.RecheckOwn()
-			stopfile.Stop(a.Dirs).Persist()
-			stopfile.Drain(a.Dirs).Persist()
-			if checkIns == nil && !a.idlesWhenStopped() && stopfile.Stop(a.Dirs).IsSet() {
+			a.healthChecks.RescanDirIfIdle()
+			a.readinessProbes.RecheckAgentBlockers()
+			stopfile.StopLatch(a.Dirs).PersistFromFallback()
+			stopfile.DrainLatch(a.Dirs).PersistFromFallback()
+			if checkIns == nil && !a.idlesWhenStopped() && stopfile.StopLatch(a.Dirs).IsSet() {
 				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
 
@@ -287,28 +287,28 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			continue
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {
-				a.Reload()
+				a.ReloadCredentialsAndProxy()
 				continue
 			}
-			next = action{kind: actionStop, reason: a.signalStopReason(), fromSignal: true}
+			next = lifecycleAction{kind: actionStop, reason: a.signalStopReason(), fromSignal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
 			a.sessions.PrepareForShutdown(hostshutdown.IsUnderway)
-		case next = <-a.actions:
+		case next = <-a.lifecycleActions:
 		}
 
 		switch next.kind {
-		case actionExit:
-			a.pauseOrders()
-			checkIns.stopSilently() // send no final check-in, because it could use the credential of the new installation
+		case actionExitReplaced:
+			a.pauseOrderRequests()
+			checkIns.stopWithoutReport() // send no final check-in, because it could use the credential of the new installation
 			return errDataDirReplaced
 		case actionStart:
-			if a.stopLatched.Swap(false) {
+			if a.stoppedByUser.Swap(false) {
 				checkIns = a.startCheckIns()
 				a.stopIfLatched() // a person may have stopped the agent again since the start request
 			}
 			continue
 		case actionStop:
-			a.pauseOrders()
+			a.pauseOrderRequests()
 			checkIns.stopAndReport(a.Log, next.reason)
 			checkIns = nil
 			if next.reason == wire.ReasonPerson && !next.fromSignal && a.idlesWhenStopped() {
@@ -316,25 +316,25 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				continue
 			}
 
-			if next.reason == wire.ReasonPerson && !next.fromSignal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).IsSet() {
+			if next.reason == wire.ReasonPerson && !next.fromSignal && len(a.lifecycleActions) > 0 && !stopfile.StopLatch(a.Dirs).IsSet() {
 				continue // a person has started the agent again during the final check-in
 			}
 
 			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
 		case actionRestart:
-			a.pauseOrders()
+			a.pauseOrderRequests()
 			checkIns.stopAndReport(a.Log, next.reason)
-			a.Trial = next.trial
+			a.NextTrial = next.updateTrial
 			a.Log.Info("agentd is restarting", "reason", next.reason)
-			return ErrHandoff
+			return ErrReexec
 		}
 	}
 }
 
 func (a *Agent) setUp(ctx context.Context) error {
 	a.startedAt = time.Now()
-	a.actions = make(chan action, 8)
+	a.lifecycleActions = make(chan lifecycleAction, 8)
 	a.hostname, _ = os.Hostname()
 	a.hostname = truncate(a.hostname, 253)
 	if exe, err := os.Executable(); err == nil {
@@ -342,11 +342,11 @@ func (a *Agent) setUp(ctx context.Context) error {
 			exe = real
 		}
 		a.programDir = filepath.Dir(exe)
-		a.plugins = artifact.ReadContents(a.programDir).Plugins
+		a.vendorPlugins = artifact.ReadContents(a.programDir).Plugins
 	}
 
-	a.recordRepairs(a.RepairedFiles, nil)
-	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {
+	a.recordRepairs(a.FilesRepairedAtStart, nil)
+	if rec, err := installation.ReadServiceRecord(a.Dirs.Data); err == nil {
 		a.serviceRecord = *rec
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		a.Log.Warn("cannot read the service record", "error", err)
@@ -357,38 +357,38 @@ func (a *Agent) setUp(ctx context.Context) error {
 	}
 
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.Drain(a.Dirs).IsSet()) // any error except "not found" counts as drained
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.DrainLatch(a.Dirs).IsSet()) // any error except "not found" counts as drained
 
 	// Some service managers ignore the latch, and none sees a temporary latch, so agentd can be started even though a
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
-	a.stopLatched.Store(a.idlesWhenStopped() && stopfile.Stop(a.Dirs).IsSet())
+	a.stoppedByUser.Store(a.idlesWhenStopped() && stopfile.StopLatch(a.Dirs).IsSet())
 	a.recordUnattendedStart()
-	a.bootCount = countBoot(a.Dirs.Data, hostshutdown.BootID())
+	a.bootCount = recordBoot(a.Dirs.Data, hostshutdown.BootID())
 	a.detectVolatileMount()
 	a.proxySource = newProxySource(a.Dirs.Data)
 	a.loadProxy()
 
 	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-	a.readSigners() // for the first check-in; findings reports an error
-	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.Machine)
-	a.tokens = &token.Set{}
+	a.refreshSignerReport() // for the first check-in; detectOwnBlockers reports an error
+	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.MachineID)
+	a.apiTokens = &token.Set{}
 
-	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.GroupsAtStart, FromServiceManager: a.underSystemd("user")}
+	a.groupWatcher = &login.GroupWatcher{AccountName: a.Account.Name, AccountGroupsAtStart: a.GroupsAtStart, FromServiceManager: a.underSystemd("user")}
 	// A system service needs no file that records the account's groups, because systemd always starts it with the
 	// current ones.
 	if !a.underSystemd("system") {
-		a.groups.File = filepath.Join(a.Dirs.Data, agentpath.GroupsFile)
+		a.groupWatcher.RecordFile = filepath.Join(a.Dirs.Data, agentpath.GroupsFile)
 	}
-	if a.Sockets == nil {
-		a.Sockets = &Sockets{}
+	if a.HandoverSockets == nil {
+		a.HandoverSockets = &HandoverSockets{}
 	}
 
 	a.logRequests, a.probeRequests = newRequestHandler(), newRequestHandler()
-	a.facts = &facts.Reader{
+	a.facts = &facts.Collector{
 		CustomDir:     filepath.Join(a.Dirs.Data, agentpath.FactsDir),
 		Log:           a.Log,
-		CountSessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) },
+		CountSessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNeedingAttention(ctx) },
 	}
 
 	if err := os.Mkdir(a.facts.CustomDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -397,11 +397,11 @@ func (a *Agent) setUp(ctx context.Context) error {
 
 	a.setUpReleases()
 	a.setUpHealth()
-	a.capacity = &capacity.Reader{Measure: a.measureCapacity, OnFloorCrossed: func() { a.probes.ProbeSoon() }}
+	a.capacity = &capacity.Monitor{Measure: a.refreshAndMeasure, OnFloorCrossed: func() { a.readinessProbes.ProbeSoon() }}
 	a.capacity.Init()
-	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), RuntimeDir: a.Dirs.Runtime,
+	a.sessions = &session.Manager{SessionsDir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), RuntimeDir: a.Dirs.Runtime,
 		ShimPath: filepath.Join(a.programDir, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
-		Hostname: a.hostname, MachineID: a.credentials.Machine, Log: a.Log, OnUsabilityChange: func() { a.probes.RecheckOwn() }, OnStarted: a.capacity.WorkStarted, OnOrderEnded: a.onOrderEnded}
+		Hostname: a.hostname, MachineID: a.credentials.MachineID, Log: a.Log, OnUsabilityChange: func() { a.readinessProbes.RecheckAgentBlockers() }, OnStarted: a.capacity.WorkStarted, OnOrderEnded: a.onOrderEnded}
 
 	a.workspaces = &workspace.Manager{
 		Dir:        filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir),
@@ -412,38 +412,38 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Log:        a.Log,
 	}
 
-	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, IsPaused: a.stopLatched.Load, SigningKey: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
-	a.uploads.Init()
+	a.outputUploader = &outputupload.Uploader{Sessions: a.sessions, Dial: a.newDepotUploader, IsPaused: a.stoppedByUser.Load, SigningKey: a.signingKey, PlaneNow: a.planeOrLocalTime, Log: a.Log}
+	a.outputUploader.Init()
 	a.setUpDepotWatch()
 	a.setUpProxyWatch()
 	a.sessions.CgroupsDelegated = a.underSystemd("user") || a.underSystemd("system")
-	a.sessions.Activity = activitylog.InDataDir(a.Dirs.Data, a.Log)
-	a.sessions.MustDelayContinuation = a.mustDelayContinuation
-	a.sessions.AdoptChildren(a.ChildPIDs)
+	a.sessions.Activity = activitylog.NewRecorder(a.Dirs.Data, a.Log)
+	a.sessions.MustDelayContinuation = a.mustDelayOrderResume
+	a.sessions.AdoptHostPIDs(a.PIDsToReap)
 	a.sessions.SweepSoon()
-	a.sessions.ResumeOrders()
+	a.sessions.AdoptRunningOrders()
 
-	a.probes = &readiness.Keeper{Program: filepath.Join(a.programDir, "agentd-probes"), DataDir: a.Dirs.Data,
-		Env: a.Account.Environ(a.Getenv), OwnBlockers: a.detectBlockers, Log: a.Log, OnBlockerChange: a.checkInSoon,
+	a.readinessProbes = &readiness.Keeper{ProbesProgram: filepath.Join(a.programDir, "agentd-probes"), DataDir: a.Dirs.Data,
+		Env: a.Account.SessionEnviron(a.Getenv), DetectAgentBlockers: a.detectOwnBlockers, Log: a.Log, OnBlockerChange: a.checkInSoon,
 		WriteFacts: func() {
-			a.IsRestartingForGroups(ctx, true)
+			a.RestartIfGroupsChanged(ctx, true)
 			a.capacity.MeasureNow()
 			a.detectVolatileMount()
-			a.fillReserve()
+			a.fillDiskReserve()
 			a.writeProbeFacts()
 		}}
 
-	a.probes.Init()
-	if a.diskForgets() { // an install asks for this warning before the probes have run
-		a.probes.RecheckOwn()
+	a.readinessProbes.Init()
+	if a.diskResetsOnReboot() { // an install asks for this warning before the probes have run
+		a.readinessProbes.RecheckAgentBlockers()
 	}
 
 	return nil
 }
 
-// detectBlockers returns the blockers that agentd itself detects (R30).
-func (a *Agent) detectBlockers() []wire.Blocker {
-	out := append(a.fileBlockers(), a.health.Blockers()...)
+// detectOwnBlockers returns the blockers that agentd itself detects (R30).
+func (a *Agent) detectOwnBlockers() []wire.Blocker {
+	out := append(a.repairAndListBlockers(), a.healthChecks.Blockers()...)
 	add := func(code, severity, detail, remedy string) {
 		out = append(out, wire.Blocker{Code: code, Severity: severity, Detail: detail, Remedy: remedy})
 	}
@@ -483,31 +483,31 @@ func (a *Agent) detectBlockers() []wire.Blocker {
 	if f := a.sessions.UnusableBlocker(); f != nil {
 		out = append(out, *f)
 	}
-	if b := a.unwritableBlocker.Load(); b != nil {
+	if b := a.diskUnwritableBlocker.Load(); b != nil {
 		out = append(out, *b)
 	}
 
-	if b := a.diskForgetsBlocker(); b != nil {
+	if b := a.diskResetWarning(); b != nil {
 		out = append(out, *b)
 	}
-	if b := a.rollbackBlocker(); b != nil {
+	if b := a.rollbackWarning(); b != nil {
 		out = append(out, *b)
 	}
-	if b := a.serviceBlocker(); b != nil {
-		out = append(out, *b)
-	}
-
-	if b := a.journalBlocker(); b != nil {
-		out = append(out, *b)
-	}
-	if b := a.leftoverBlocker(); b != nil {
-		out = append(out, *b)
-	}
-	if b := a.groupBlocker(); b != nil {
+	if b := a.outdatedServiceWarning(); b != nil {
 		out = append(out, *b)
 	}
 
-	if a.proxyWatch.IsRejected() {
+	if b := a.lostJournalBlocker(); b != nil {
+		out = append(out, *b)
+	}
+	if b := a.leftoverFilesWarning(); b != nil {
+		out = append(out, *b)
+	}
+	if b := a.groupsChangedBlocker(); b != nil {
+		out = append(out, *b)
+	}
+
+	if a.proxyWatch.AreCredentialsRejected() {
 		out = append(out, *depotwatch.ProxyAuthWarning())
 	} else if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
@@ -516,14 +516,14 @@ func (a *Agent) detectBlockers() []wire.Blocker {
 		add("socket_unusable", wire.SeverityBlock, *e,
 			"make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
-	if err := a.readSigners(); err != nil {
-		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.signersRemedy(nil))
+	if err := a.refreshSignerReport(); err != nil {
+		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.damagedSignersRemedy(nil))
 	}
 
-	if err := a.proxy.Load().err; err != nil {
+	if err := a.proxy.Load().readErr; err != nil {
 		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "set the proxy again with fleet proxy set MACHINE --proxy URL")
 	}
-	if e := a.ordersErr.Load(); e != nil {
+	if e := a.orderJournalErr.Load(); e != nil {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 

@@ -21,15 +21,15 @@ import (
 
 // checkInLoop is a running check-in loop.
 type checkInLoop struct {
-	loop     *checkin.Loop
-	receipts *receipt.Keeper
-	cancel   context.CancelFunc
-	done     chan struct{}
+	loop          *checkin.Loop
+	planeReceipts *receipt.Keeper
+	cancel        context.CancelFunc
+	done          chan struct{}
 }
 
 // startCheckIns starts the check-in loop, unless the agent is stopped.
 func (a *Agent) startCheckIns() *checkInLoop {
-	if a.stopLatched.Load() {
+	if a.stoppedByUser.Load() {
 		return nil
 	}
 
@@ -37,7 +37,7 @@ func (a *Agent) startCheckIns() *checkInLoop {
 	receipts := receipt.Open(filepath.Join(a.Dirs.Data, "receipt"))
 	asWitness := func(client *plane.Client, err error) (*plane.Client, error) {
 		if err == nil {
-			client.Receipts = receipts
+			client.RollbackReceipts = receipts
 		}
 		return client, err
 	}
@@ -47,17 +47,17 @@ func (a *Agent) startCheckIns() *checkInLoop {
 		a.repairFilesIfChanged()
 	}
 
-	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &checkin.Loop{
-		Store: a.credentials, Body: a.checkInBody, Log: a.Log, OnBlockerChange: func() { a.probes.RecheckOwn() },
-		OnClockSkew: a.probes.ProbeSoon, Clock: clock.New(clock.SystemSource()), OnAccepted: a.onCheckInAccepted,
-		OnWorkDone: worked, DiskForgets: a.diskForgets, OnFailed: a.proxyWatch.ReportFailure, SignReadmission: a.signReadmission,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
+	c := &checkInLoop{planeReceipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &checkin.Loop{
+		Credentials: a.credentials, BuildBody: a.checkInBody, Log: a.Log, OnBlockerChange: func() { a.readinessProbes.RecheckAgentBlockers() },
+		OnClockOffsetChange: a.readinessProbes.ProbeSoon, Clock: clock.New(clock.SystemSource()), OnAccepted: a.onCheckInAccepted,
+		OnFollowUpDone: worked, DiskResetsOnReboot: a.diskResetsOnReboot, OnFailed: a.proxyWatch.ReportFailure, SignReadmission: a.signReadmission,
+		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
 	}}
 
 	c.loop.MutualTLS = &checkin.MutualTLS{Certs: a.certs,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
+		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualTLSClient, error) {
 			return asWitness(plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source))
 		}}
 
@@ -71,8 +71,8 @@ func (a *Agent) startCheckIns() *checkInLoop {
 	return c
 }
 
-// stopSilently stops the loop without sending a final check-in.
-func (c *checkInLoop) stopSilently() {
+// stopWithoutReport stops the loop without sending a final check-in.
+func (c *checkInLoop) stopWithoutReport() {
 	if c != nil {
 		c.cancel()
 		<-c.done
@@ -84,11 +84,11 @@ func (c *checkInLoop) stopAndReport(log hclog.Logger, reason string) {
 	if c == nil {
 		return
 	}
-	c.stopSilently()
+	c.stopWithoutReport()
 	if err := c.loop.SendFinalCheckIn(reason); err != nil {
 		log.Warn("cannot report the stop to the plane", "error", err)
 	}
-	c.receipts.Save()
+	c.planeReceipts.Save()
 }
 
 // checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
@@ -96,21 +96,21 @@ func (a *Agent) checkInBody() wire.CheckBody {
 	b := wire.CheckBody{BootID: hostshutdown.BootID(), Boots: a.bootCount, Name: a.hostname, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.serviceRecord.Scope, ServiceManager: a.serviceRecord.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 
-	// Read the acknowledgements (Echo) before the probe results. Otherwise a check-in could acknowledge a probe
+	// Read the acknowledgements (EchoedRequests) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
-	b.EchoedRequests.Probe, b.EchoedRequests.Logs = a.probeRequests.lastAnswered.Load(), a.logRequests.lastAnswered.Load()
-	b.Capacity = a.capacity.Last()
+	b.EchoedRequests.Probe, b.EchoedRequests.Logs = a.probeRequests.lastAnsweredStamp.Load(), a.logRequests.lastAnsweredStamp.Load()
+	b.Capacity = a.capacity.LastRounded()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
-	b.Releases = ReportReleases(a.releases, a.health)
-	b.FormerReleases = a.releases.FormerReleases()
-	b.FormerID = a.releases.FormerID()
-	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
-	b.Readiness, b.OwnBlockerCodes = a.probes.Snapshot()
+	b.Releases = BuildReleaseReport(a.releases, a.healthChecks)
+	b.FormerReleases = a.releases.ReleasesOfFormerID()
+	b.FormerID = a.releases.FormerMachineID()
+	b.Plugins = a.vendorPlugins[:min(len(a.vendorPlugins), wire.MaxPlugins)]
+	b.Readiness, b.OwnBlockerCodes = a.readinessProbes.CheckInReport()
 	signers := a.signerReport.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
 
 	st := a.credentials.Status()
-	if b.HaveMaterial = st.AppliedVersions; st.GateVersion > 0 {
+	if b.HaveMaterial = st.StatementVersions; st.GateVersion > 0 {
 		if b.HaveMaterial == nil {
 			b.HaveMaterial = map[string]int64{}
 		}
@@ -131,7 +131,7 @@ func (a *Agent) checkInSoon() {
 // whether orders are waiting. It does not block.
 func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	if answer.DiskForgot && !a.planeSawDiskReset.Swap(true) {
-		a.probes.ProbeSoon()
+		a.readinessProbes.ProbeSoon()
 	}
 	a.logRequests.setPending(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.setPending(answer.Requests.Probe, 0)
@@ -140,11 +140,11 @@ func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	}
 }
 
-// measureCapacity returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
-func (a *Agent) measureCapacity() (wire.Capacity, error) {
+// refreshAndMeasure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
+func (a *Agent) refreshAndMeasure() (wire.Capacity, error) {
 	a.resolveReleaseAttempts()
 	before := a.facts.Last()
-	a.facts.Read()
+	a.facts.Collect()
 	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {
 		a.checkInSoon()
 	}
@@ -157,7 +157,7 @@ func (a *Agent) measureCapacity() (wire.Capacity, error) {
 
 	c.Sessions = a.sessions.RunningCount()
 	if r := a.orderRunner.Load(); r != nil && c.Sessions > 0 {
-		for _, e := range r.Journal.OpenOrders() {
+		for _, e := range r.Journal.RunningOrUnconfirmed() {
 			if e.State == wire.OrderRunning && !e.Relay && c.Sessions > 0 { // each order runs as a session, so do not count it twice
 				c.Orders++
 				c.Sessions--

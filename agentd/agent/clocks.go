@@ -14,15 +14,17 @@ func (a *Agent) planeTime() (now time.Time, known bool) {
 	return time.Time{}, false
 }
 
-// planeNow is like planeTime, but returns the machine's time until the plane has answered.
-func (a *Agent) planeNow() time.Time {
+// planeOrLocalTime is like planeTime, but returns the machine's time until the plane has answered.
+func (a *Agent) planeOrLocalTime() time.Time {
 	if now, known := a.planeTime(); known {
 		return now
 	}
 	return time.Now()
 }
 
-func (a *Agent) clocks() order.Clocks { return order.Clocks{Machine: time.Now(), Plane: a.planeNow()} }
+func (a *Agent) readClocks() order.Clocks {
+	return order.Clocks{Machine: time.Now(), Plane: a.planeOrLocalTime()}
+}
 
-// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
-func (a *Agent) clockLag() time.Duration { return max(0, time.Until(a.planeNow())) }
+// clockLagBehindPlane returns how far the machine's clock is behind the plane's, or 0 if it is not.
+func (a *Agent) clockLagBehindPlane() time.Duration { return max(0, time.Until(a.planeOrLocalTime())) }

@@ -22,17 +22,17 @@ var errDataDirReplaced = errors.New("the data directory was deleted and replaced
 // unmounted, or if only the lock file was deleted (R29).
 func (a *Agent) isDataDirReplaced() bool {
 	var lock syscall.Stat_t
-	if a.lockFile == nil || syscall.Fstat(int(a.lockFile.Fd()), &lock) != nil || lock.Nlink > 0 {
+	if a.dataDirLock == nil || syscall.Fstat(int(a.dataDirLock.Fd()), &lock) != nil || lock.Nlink > 0 {
 		return false
 	}
-	was, wasErr := a.lockedDir.Stat()
+	was, wasErr := a.lockedDataDir.Stat()
 	is, isErr := os.Stat(a.Dirs.Data)
 	_, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
 	return errors.Join(wasErr, isErr, err) == nil && !os.SameFile(was, is)
 }
 
-// fillReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
-func (a *Agent) fillReserve() {
+// fillDiskReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
+func (a *Agent) fillDiskReserve() {
 	var size int64
 	for _, name := range []string{agentpath.OrdersFile, agentpath.TeamChainFile} {
 		if info, err := os.Stat(filepath.Join(a.Dirs.Data, name)); err == nil {
@@ -44,10 +44,10 @@ func (a *Agent) fillReserve() {
 	}
 }
 
-// diskBlocker returns a blocker if err, from a write to the data directory, shows an exhausted quota or a
+// blockerForWriteError returns a blocker if err, from a write to the data directory, shows an exhausted quota or a
 // read-only disk. Otherwise it returns nil. The probes can miss both cases: statfs(2) shows neither quotas
 // nor an ext4 file system that has stopped accepting writes after an error.
-func diskBlocker(data string, err error) *wire.Blocker {
+func blockerForWriteError(data string, err error) *wire.Blocker {
 	b := &wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock}
 	switch {
 	case errors.Is(err, syscall.EDQUOT):

@@ -37,7 +37,7 @@ func TestOnlyNewInstallationReplacesDataDirectory(t *testing.T) { // R29
 
 func TestQuotaAndReadOnlyDiskBlockWork(t *testing.T) { // R30
 	for err, want := range map[error]bool{syscall.EDQUOT: true, syscall.EROFS: true, syscall.EMFILE: false} {
-		if b := diskBlocker("/data", fmt.Errorf("write: %w", err)); (b != nil && b.Blocks()) != want {
+		if b := blockerForWriteError("/data", fmt.Errorf("write: %w", err)); (b != nil && b.Blocks()) != want {
 			t.Errorf("%v: %+v", err, b)
 		}
 	}

@@ -27,7 +27,7 @@ func newDepotUseTracker(watcher *depotwatch.Watcher) *depotUseTracker {
 	return &depotUseTracker{watcher: watcher, usesBySession: map[string]depotUse{}}
 }
 
-func (d *depotUseTracker) recordStart(id string, o *wire.Order) {
+func (d *depotUseTracker) recordOrderStart(id string, o *wire.Order) {
 	var use depotUse
 	switch {
 	case o.Relay != nil:
@@ -38,13 +38,13 @@ func (d *depotUseTracker) recordStart(id string, o *wire.Order) {
 		return
 	}
 
-	d.watcher.RetryNow(use.depot)
+	d.watcher.SetDepotAndReprobe(use.depot)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.usesBySession[id] = use
 }
 
-func (d *depotUseTracker) recordOutcome(id string, outcome session.Outcome) {
+func (d *depotUseTracker) reportIfUnreachable(id string, outcome session.Outcome) {
 	d.mu.Lock()
 	use, found := d.usesBySession[id]
 	if outcome.State != wire.SessionRunning {
@@ -58,7 +58,7 @@ func (d *depotUseTracker) recordOutcome(id string, outcome session.Outcome) {
 
 func (u depotUse) failedToReachDepot(outcome session.Outcome) bool {
 	if u.isRelay {
-		return outcome.Exit == wire.ExitRelayNoDepot || outcome.Exit == wire.ExitRelayPin
+		return outcome.ExitCode == wire.ExitRelayNoDepot || outcome.ExitCode == wire.ExitRelayPin
 	}
-	return outcome.Download.StuckReason != "" && outcome.Download.StuckReason != wire.StuckFailing
+	return outcome.DownloadProgress.StuckReason != "" && outcome.DownloadProgress.StuckReason != wire.StuckFailing
 }

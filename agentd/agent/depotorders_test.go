@@ -14,9 +14,9 @@ import (
 
 func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 	relay, command := &wire.Order{Relay: &wire.OrderRelay{}}, &wire.Order{Depot: &wire.OrderDepot{}}
-	exited := func(code int) session.Outcome { return session.Outcome{State: wire.SessionExited, Exit: code} }
+	exited := func(code int) session.Outcome { return session.Outcome{State: wire.SessionExited, ExitCode: code} }
 	stuck := func(why string) session.Outcome {
-		return session.Outcome{State: wire.SessionRunning, Download: wire.OrderDownload{StuckReason: why}}
+		return session.Outcome{State: wire.SessionRunning, DownloadProgress: wire.OrderDownload{StuckReason: why}}
 	}
 
 	for name, c := range map[string]struct {
@@ -37,8 +37,8 @@ func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 			watcher.Init()
 			go watcher.Run(t.Context())
 			orders := newDepotUseTracker(watcher)
-			orders.recordStart("s", c.order)
-			orders.recordOutcome("s", c.outcome)
+			orders.recordOrderStart("s", c.order)
+			orders.reportIfUnreachable("s", c.outcome)
 			time.Sleep(2 * time.Minute)
 			if got := watcher.Warning(); (got != nil) != c.warns {
 				t.Errorf("%s: got the warning %v", name, got)

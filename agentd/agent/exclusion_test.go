@@ -40,13 +40,13 @@ func TestDrainAndUnknownPlaneTimeHoldOrders(t *testing.T) { // R37, R43
 }
 
 func TestStoppedAgentDoesNotCheckIn(t *testing.T) { // R29
-	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger(), probes: new(readiness.Keeper)}
+	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger(), readinessProbes: new(readiness.Keeper)}
 	a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.Machine)
+	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.credentials.MachineID)
 	for _, latched := range []bool{false, true} {
-		a.stopLatched.Store(latched)
+		a.stoppedByUser.Store(latched)
 		c := a.startCheckIns()
-		c.stopSilently()
+		c.stopWithoutReport()
 		if (c == nil) != latched {
 			t.Errorf("latched %t: got a loop %t", latched, c != nil)
 		}

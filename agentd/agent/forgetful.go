@@ -16,13 +16,13 @@ import (
 // the witness: such a directory gives each boot the same number. agentd looks itself and not in a probe, because the
 // answer to its first check-in can already ask for a rotation.
 
-// countBoot records this boot, and returns wire.CheckBody.Boots.
-func countBoot(data, boot string) int64 {
+// recordBoot records this boot, and returns wire.CheckBody.Boots.
+func recordBoot(data, boot string) int64 {
 	if boot == "" {
 		return 0
 	}
 
-	count, last := readBoots(data)
+	count, last := readBootCount(data)
 	if last == boot {
 		return count
 	}
@@ -35,22 +35,22 @@ func countBoot(data, boot string) int64 {
 	return count
 }
 
-// readBoots returns how many boots the data directory has recorded, and the ID of the last one.
-func readBoots(data string) (count int64, last string) {
+// readBootCount returns how many boots the data directory has recorded, and the ID of the last one.
+func readBootCount(data string) (count int64, last string) {
 	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.BootsFile), 256) // without a usable file, the count begins again
 	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
 	count, _ = strconv.ParseInt(number, 10, 32)
 	return count, last
 }
 
-func (a *Agent) detectVolatileMount() { a.volatileReason.Store(new(volatile.Reason(a.Dirs.Data))) }
+func (a *Agent) detectVolatileMount() { a.volatileDiskReason.Store(new(volatile.Reason(a.Dirs.Data))) }
 
-// diskForgets reports whether the next boot will undo the changes to the data directory. It reads only memory.
-func (a *Agent) diskForgets() bool { return a.diskForgetsBlocker() != nil }
+// diskResetsOnReboot reports whether the next boot will undo the changes to the data directory. It reads only memory.
+func (a *Agent) diskResetsOnReboot() bool { return a.diskResetWarning() != nil }
 
-// diskForgetsBlocker returns a warning if diskForgets is true.
-func (a *Agent) diskForgetsBlocker() *wire.Blocker {
-	why := *a.volatileReason.Load()
+// diskResetWarning returns a warning if diskResetsOnReboot is true.
+func (a *Agent) diskResetWarning() *wire.Blocker {
+	why := *a.volatileDiskReason.Load()
 	if why == "" && a.planeSawDiskReset.Load() {
 		why = "the last reboot discarded the changes to " + a.Dirs.Data
 	}

@@ -17,37 +17,37 @@ func (a *Agent) underSystemd(scope string) bool {
 	return a.serviceRecord.Manager == "systemd" && a.serviceRecord.Scope == scope && a.Getenv("INVOCATION_ID") != ""
 }
 
-// IsRestartingForGroups reports whether this process is about to exit to pick up changed groups. If so, the caller must
+// RestartIfGroupsChanged reports whether this process is about to exit to pick up changed groups. If so, the caller must
 // not start work. Only a systemd system service exits for this reason; systemd then restarts it with the
 // account's current groups. Setting `ask` forces a group lookup; otherwise the groups are looked up only if
 // /etc/group has changed.
-func (a *Agent) IsRestartingForGroups(ctx context.Context, ask bool) bool {
-	if ask || a.groups.FilesChanged() {
-		before := a.groups.LastChange()
-		a.groups.Compare(ctx)
-		if !reflect.DeepEqual(before, a.groups.LastChange()) {
-			a.probes.RecheckOwn()
+func (a *Agent) RestartIfGroupsChanged(ctx context.Context, ask bool) bool {
+	if ask || a.groupWatcher.FilesChanged() {
+		before := a.groupWatcher.LastDifference()
+		a.groupWatcher.Compare(ctx)
+		if !reflect.DeepEqual(before, a.groupWatcher.LastDifference()) {
+			a.readinessProbes.RecheckAgentBlockers()
 		}
 	}
 
-	if a.groups.LastChange() == nil || !a.underSystemd("system") {
+	if a.groupWatcher.LastDifference() == nil || !a.underSystemd("system") {
 		return false
 	}
 
-	a.groupExitOnce.Do(func() {
+	a.groupRestartOnce.Do(func() {
 		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
 		// The file makes `agentd login` wait for the restart. Writing it is best effort.
 		os.WriteFile(filepath.Join(a.Dirs.Runtime, agentpath.RestartingFile), nil, 0o600)
-		a.sendAction(action{kind: actionStop, reason: wire.ReasonRestart})
+		a.sendAction(lifecycleAction{kind: actionStop, reason: wire.ReasonRestart})
 	})
 
 	return true
 }
 
-// groupBlocker returns a blocker if the account's group memberships have changed and agentd cannot pick up the
+// groupsChangedBlocker returns a blocker if the account's group memberships have changed and agentd cannot pick up the
 // change without help.
-func (a *Agent) groupBlocker() *wire.Blocker {
-	c := a.groups.LastChange()
+func (a *Agent) groupsChangedBlocker() *wire.Blocker {
+	c := a.groupWatcher.LastDifference()
 	if c == nil || a.underSystemd("system") {
 		return nil
 	}

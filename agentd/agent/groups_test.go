@@ -28,11 +28,11 @@ func TestLostGroupBlocksAndGainedGroupWarns(t *testing.T) { // R33
 		fmt.Sprint(other):             wire.SeverityBlock,
 	} {
 		t.Setenv("ACCOUNT_GROUPS", groups)
-		a := &Agent{groups: &login.Groups{AtStart: []int{own, other}}}
-		a.groups.Compare(t.Context())
+		a := &Agent{groupWatcher: &login.GroupWatcher{AccountGroupsAtStart: []int{own, other}}}
+		a.groupWatcher.Compare(t.Context())
 
 		got := ""
-		if b := a.groupBlocker(); b != nil {
+		if b := a.groupsChangedBlocker(); b != nil {
 			got = b.Severity
 		}
 		if got != want {

@@ -22,9 +22,9 @@ import (
 // trialPollInterval is how often a version on trial checks whether it has become current.
 const trialPollInterval = 2 * time.Second
 
-// maintainGuard repairs the guard's script, and applies this version's service files if nobody has, as after an update by a
+// repairGuardAndService repairs the guard's script, and applies this version's service files if nobody has, as after an update by a
 // released installer or a return by the guard. A version on trial changes nothing.
-func (a *Agent) maintainGuard(ctx context.Context, retry bool) {
+func (a *Agent) repairGuardAndService(ctx context.Context, retry bool) {
 	installed := filepath.Base(filepath.Dir(a.programDir)) == agentpath.VersionsDir
 	if a.serviceRecord.Manager == "" || !installed {
 		return
@@ -50,7 +50,7 @@ func (a *Agent) maintainGuard(ctx context.Context, retry bool) {
 	// The step restarts this process, so it must not be its child. It logs its own result.
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `"$@" &`, "sh", filepath.Join(a.programDir, artifact.Plugins), "service",
 		"--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "--retry="+strconv.FormatBool(retry), "catch-up")
-	cmd.Env = a.Account.Environ(a.Getenv)
+	cmd.Env = a.Account.SessionEnviron(a.Getenv)
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Run(); err != nil && ctx.Err() == nil {
@@ -58,8 +58,8 @@ func (a *Agent) maintainGuard(ctx context.Context, retry bool) {
 	}
 }
 
-// serviceBlocker returns a warning if the service files are not those of this version.
-func (a *Agent) serviceBlocker() *wire.Blocker {
+// outdatedServiceWarning returns a warning if the service files are not those of this version.
+func (a *Agent) outdatedServiceWarning() *wire.Blocker {
 	if state := servicestate.Read(a.Dirs.Data); state.Version == filepath.Base(a.programDir) {
 		return state.Outdated
 	}
@@ -72,8 +72,8 @@ func (a *Agent) isCurrentVersion() bool {
 	return err == nil && filepath.Base(to) == filepath.Base(a.programDir)
 }
 
-// rollbackBlocker returns a warning if this version runs because the guard or a failed update has left another one.
-func (a *Agent) rollbackBlocker() *wire.Blocker {
+// rollbackWarning returns a warning if this version runs because the guard or a failed update has left another one.
+func (a *Agent) rollbackWarning() *wire.Blocker {
 	r := crashguard.LastRollback(a.Dirs.Data)
 	if r == nil || !a.isCurrentVersion() {
 		return nil

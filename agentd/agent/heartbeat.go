@@ -25,19 +25,19 @@ const (
 // help an agent that waits for its disk, and would end the check-ins that report the machine as present (R17). The
 // heartbeat counts rounds and reads no clock, so a suspend of any length costs at most one round.
 type heartbeat struct {
-	interval  time.Duration
-	loopPings chan<- struct{} // the main loop receives from it whenever it is free
-	touchDisk func()          // returns once the disk has answered, with or without an error
-	onBeat    func()
-	onHung    func()
+	interval      time.Duration
+	mainLoopPings chan<- struct{} // the main loop receives from it whenever it is free
+	touchDisk     func()          // returns once the disk has answered, with or without an error
+	onBeat        func()
+	onHung        func()
 
-	diskDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
+	touchDiskDone chan struct{} // closed when the last call of touchDisk has returned; nil before the first call
 }
 
-// startHeartbeat starts the heartbeat, and returns the channel for the main loop. stopAndReport() waits for the heartbeat's end.
+// startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.
 func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 	loop := make(chan struct{})
-	h := &heartbeat{interval: heartbeatInterval, loopPings: loop, touchDisk: a.touchDisk, onHung: crashWithStacks}
+	h := &heartbeat{interval: heartbeatInterval, mainLoopPings: loop, touchDisk: a.touchDisk, onHung: crashWithStacks}
 	h.onBeat = func() { a.notifySystemd(daemon.SdNotifyWatchdog) }
 	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
 		h.interval = min(h.interval, timeout/4)
@@ -66,7 +66,7 @@ func (h *heartbeat) run(ctx context.Context) {
 		case <-time.After(h.interval):
 		}
 
-		if h.loopResponds(ctx) || !h.diskResponds(ctx) {
+		if h.mainLoopResponds(ctx) || !h.diskResponds(ctx) {
 			missed = 0
 			h.onBeat()
 			continue
@@ -80,9 +80,9 @@ func (h *heartbeat) run(ctx context.Context) {
 	}
 }
 
-func (h *heartbeat) loopResponds(ctx context.Context) bool {
+func (h *heartbeat) mainLoopResponds(ctx context.Context) bool {
 	select {
-	case h.loopPings <- struct{}{}:
+	case h.mainLoopPings <- struct{}{}:
 	case <-ctx.Done():
 	case <-time.After(h.interval):
 		return false
@@ -93,16 +93,16 @@ func (h *heartbeat) loopResponds(ctx context.Context) bool {
 // diskResponds reports whether a write returns within half an interval. A write cannot be cancelled, so its goroutine
 // lives as long as the disk hangs. No second one starts meanwhile.
 func (h *heartbeat) diskResponds(ctx context.Context) bool {
-	if h.diskDone != nil {
+	if h.touchDiskDone != nil {
 		select {
-		case <-h.diskDone:
+		case <-h.touchDiskDone:
 		default:
 			return false
 		}
 	}
 
 	done := make(chan struct{})
-	h.diskDone = done
+	h.touchDiskDone = done
 	go func() {
 		defer close(done)
 		h.touchDisk()

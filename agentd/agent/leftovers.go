@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// leftoverBlocker returns a warning if orders have left files. It names only the agent's own directory (R39).
-func (a *Agent) leftoverBlocker() *wire.Blocker {
-	dirs := session.Leftovers(a.sessions.Dir)
+// leftoverFilesWarning returns a warning if orders have left files. It names only the agent's own directory (R39).
+func (a *Agent) leftoverFilesWarning() *wire.Blocker {
+	dirs := session.DirsWithLeftoverFiles(a.sessions.SessionsDir)
 	if len(dirs) == 0 {
 		return nil
 	}
@@ -22,10 +22,10 @@ func (a *Agent) leftoverBlocker() *wire.Blocker {
 		detail += fmt.Sprintf(", and in the directories of %d more orders", len(dirs)-1)
 	}
 	return &wire.Blocker{Code: "files_left", Severity: wire.SeverityWarn, Detail: detail,
-		Remedy: "unmount anything that is mounted there, then run: fleet run MACHINE -- " + CleanCommand(a.Dirs.Data)}
+		Remedy: "unmount anything that is mounted there, then run: fleet run MACHINE -- " + CleanLeftoversCommand(a.Dirs.Data)}
 }
 
-// CleanCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.
-func CleanCommand(data string) string {
+// CleanLeftoversCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.
+func CleanLeftoversCommand(data string) string {
 	return printable.Shell("sudo", filepath.Join(data, agentpath.CurrentLink, "agentd"), "clean", "--data", data)
 }

@@ -48,9 +48,9 @@ func (a *Agent) lockDataDir(ctx context.Context) (func(), error) {
 	}
 
 	os.WriteFile(path, fmt.Appendf(nil, "%d\n", os.Getpid()), 0o600) // only people read it
-	a.lockFile = f
-	a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
-	return func() { f.Close(); a.lockedDir.Close() }, nil
+	a.dataDirLock = f
+	a.lockedDataDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
+	return func() { f.Close(); a.lockedDataDir.Close() }, nil
 }
 
 // ErrAlreadyRunning means that another agentd uses the data directory.

@@ -14,8 +14,8 @@ import (
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
 // key in a blocker, in a form that the plane cannot forge (order.AudienceKey.Announcement).
 
-// journalMarker is the content of the file that shows whether the journal was replaced.
-type journalMarker struct {
+// journalKeyRecord is the content of the file that shows whether the journal was replaced.
+type journalKeyRecord struct {
 	Recipient string    `json:"recipient"`        // the public key of the journal that agentd has opened last
 	LostAt    time.Time `json:"lost_at,omitzero"` // when agentd found a journal with another key
 }
@@ -24,9 +24,9 @@ type journalMarker struct {
 // damaged journal.
 func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	file := filepath.Join(a.Dirs.Data, agentpath.OrdersNoteFile)
-	var note journalMarker
+	var note journalKeyRecord
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
-		note = journalMarker{}
+		note = journalKeyRecord{}
 	}
 
 	if note.Recipient != recipient {
@@ -45,17 +45,17 @@ func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 	}
 }
 
-// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only findings
+// repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only detectOwnBlockers
 // calls it, so calls do not overlap.
 func (a *Agent) repairJournalIfChanged() {
 	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrdersFile))
-	was := a.intactJournalInfo
+	was := a.lastIntactJournalStat
 	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
 		return
 	}
-	a.intactJournalInfo = nil
+	a.lastIntactJournalStat = nil
 	if a.repairJournal() {
-		a.intactJournalInfo = now
+		a.lastIntactJournalStat = now
 	}
 }
 
@@ -67,25 +67,25 @@ func (a *Agent) repairJournal() (intact bool) {
 		return false
 	}
 
-	if !r.Journal.IsIntact() {
+	if !r.Journal.FileMatchesLastWrite() {
 		if r.Gate.AudienceKey.Audience != OrderAudience(a.Dirs.Data) {
 			return false
 		}
 		if err := r.Journal.Rewrite(); err != nil {
 			problem := err.Error()
-			a.ordersErr.Store(&problem)
+			a.orderJournalErr.Store(&problem)
 			return false
 		}
 		a.recordRepairs([]string{agentpath.OrdersFile}, nil)
 	}
 
-	a.ordersErr.Store(nil)
+	a.orderJournalErr.Store(nil)
 	return true
 }
 
-// journalBlocker returns the blocker for a lost journal, or nil. It blocks until an order with the new key has arrived.
+// lostJournalBlocker returns the blocker for a lost journal, or nil. It blocks until an order with the new key has arrived.
 // It then warns for as long as an order can wait, because other people's computers need the key too.
-func (a *Agent) journalBlocker() *wire.Blocker {
+func (a *Agent) lostJournalBlocker() *wire.Blocker {
 	lostAt, r := a.journalLostAt.Load(), a.orderRunner.Load()
 	if lostAt == nil || r == nil {
 		return nil
@@ -93,10 +93,10 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
-			r.Gate.AudienceKey.SignatureSuffix(a.signingKey(), a.credentials.Machine()),
+			r.Gate.AudienceKey.SignatureSuffix(a.signingKey(), a.credentials.MachineID()),
 		Remedy: "run fleet host audience MACHINE " + r.Gate.AudienceKey.Announcement() + " and submit an order"}
 
-	if r.Journal.IsUnused() {
+	if r.Journal.HasNeverHeldOrder() {
 		return b
 	}
 	if time.Since(*lostAt) > wire.MaxOrderLifetime {

@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// oneTimeKey is the content of agentpath.OneTimeKeyFile (R7).
-type oneTimeKey struct {
+// oneTimeKeyFile is the content of agentpath.OneTimeKeyFile (R7).
+type oneTimeKeyFile struct {
 	AudienceKey string `json:"address"`
-	Key         string `json:"key"`
-	// Own is the machine's audience and key when it joined. The key is void with any other, because a new journal or a copy of the
+	PrivateKey  string `json:"key"`
+	// OwnAudienceKey is the machine's audience and key when it joined. The key is void with any other, because a new journal or a copy of the
 	// disk would run the orders again.
-	Own   string    `json:"own"`
-	Until wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
+	OwnAudienceKey string    `json:"own"`
+	Until          wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
 }
 
 // AdoptOneTimeKey lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
@@ -32,14 +32,14 @@ func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.Aud
 		return join.Keys{}, err
 	}
 
-	keys, err := PublicKeys(data, own)
+	keys, err := EnsurePublicKeys(data, own)
 	if err != nil {
 		return join.Keys{}, err
 	}
 
 	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
 	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLifetime + 24*time.Hour)}
-	content, err := json.Marshal(oneTimeKey{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
+	content, err := json.Marshal(oneTimeKeyFile{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)
 	}
@@ -47,12 +47,12 @@ func AdoptOneTimeKey(data string, admission *join.Admission, own orderformat.Aud
 	return keys, err
 }
 
-// PublicKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
-func PublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
-	if err := createSigningKey(data); err != nil {
+// EnsurePublicKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
+func EnsurePublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
+	if err := ensureSigningKey(data); err != nil {
 		return join.Keys{}, err
 	}
-	signing, err := SigningKey(data)
+	signing, err := LoadSigningKey(data)
 	if err != nil {
 		return join.Keys{}, err
 	}
@@ -62,7 +62,7 @@ func PublicKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
 // readOneTimeKey returns the public and the private part of the one-time key, or a nil key. It removes a key that has expired.
 func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (orderformat.AudienceKey, order.Opener) {
 	file := filepath.Join(data, agentpath.OneTimeKeyFile)
-	var kept oneTimeKey
+	var kept oneTimeKeyFile
 	content, err := durable.ReadPrivate(file, 1<<10)
 	if err != nil || json.Unmarshal(content, &kept) != nil {
 		return orderformat.AudienceKey{}, nil
@@ -74,8 +74,8 @@ func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (or
 	}
 
 	at, addressErr := orderformat.ParseAudienceKey(kept.AudienceKey)
-	key, keyErr := orderformat.ParseKey(secret.FromString(kept.Key))
-	if addressErr != nil || keyErr != nil || kept.Own != own.String() {
+	key, keyErr := orderformat.ParseKey(secret.FromString(kept.PrivateKey))
+	if addressErr != nil || keyErr != nil || kept.OwnAudienceKey != own.String() {
 		return orderformat.AudienceKey{}, nil
 	}
 

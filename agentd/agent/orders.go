@@ -25,33 +25,33 @@ const journalOpenTimeout = 10 * time.Second
 // runOrders claims and runs orders until the context ends. It calls tried() when the runner exists, or the journal has
 // failed to open.
 func (a *Agent) runOrders(ctx context.Context, tried func()) {
-	j := a.openJournal(ctx, tried)
+	j := a.openJournalWithRetry(ctx, tried)
 	if j == nil {
 		return
 	}
 
-	if err := createSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
+	if err := ensureSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
 
-	a.readSigners() // a new key signs the report; findings reports an error
-	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, depotRoute: a.depotRoute, dataDir: a.Dirs.Data,
-		planeNow: a.planeNow, releases: a.releases, healthChecks: releaseChecks{a}, resolveAttempts: a.resolveReleaseAttempts, depotUses: newDepotUseTracker(&a.depotWatch)}
-	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, BlockerCode: a.orderBlockerCode,
-		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.IsPending(time.Now()) }, CheckIn: a.checkInSoon, DiskForgets: a.diskForgets,
+	a.refreshSignerReport() // a new key signs the report; detectOwnBlockers reports an error
+	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, outputUploader: a.outputUploader, depotRoute: a.depotRoute, dataDir: a.Dirs.Data,
+		planeNow: a.planeOrLocalTime, releases: a.releases, releaseChecks: releaseHealthChecks{a}, resolveReleaseAttempts: a.resolveReleaseAttempts, depotUses: newDepotUseTracker(&a.depotWatch)}
+	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.sharedOrderClient, BlockerCode: a.orderBlockerCode,
+		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.IsPending(time.Now()) }, RequestCheckIn: a.checkInSoon, DiskResetsOnReboot: a.diskResetsOnReboot,
 		SigningKey: a.signingKey}
-	r.Gate = NewGate(a.Dirs.Data, j, a.credentials.Machine, func() time.Time { return a.clocks().Earliest() })
-	r.Gate.ApplyMemberLists = a.teamListApplier(ctx)
-	r.PlaneNow = a.planeNow
-	r.Zone = clock.Zone
+	r.Gate = NewOrderGate(a.Dirs.Data, j, a.credentials.MachineID, func() time.Time { return a.readClocks().Earliest() })
+	r.Gate.ApplyMemberLists = a.memberListApplier(ctx)
+	r.PlaneNow = a.planeOrLocalTime
+	r.Zone = clock.CurrentZone
 	r.Signers = a.readableSigners
-	r.RelaysOff = a.relaysOff
-	a.endUntrustedSessions()
+	r.RelaysDisabled = a.relaysDisabled
+	a.endUntrustedRelaySessions()
 
 	sessions.wouldStayDownAfterReboot = a.wouldStayDownAfterReboot
 	sessions.runtimeDir = a.Dirs.Runtime
-	sessions.decryptEach = r.Gate.DecryptEach
-	a.continueOrders(j)
+	sessions.decryptPerMachineFile = r.Gate.DecryptPerMachineFile
+	a.resumeInterruptedOrders(j)
 
 	lostAt := a.journalLostAt.Load()
 	if lostAt != nil {
@@ -62,33 +62,33 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	tried()
 	a.resolveReleaseAttempts()
 	if lostAt != nil {
-		a.probes.RecheckOwn()
+		a.readinessProbes.RecheckAgentBlockers()
 	}
 
 	r.Run(ctx)
 	a.repairJournal() // a bit can flip without a change of the file's size or time
 }
 
-// NewGate returns the gate for the keys and the signers in a data directory. The caller sets its Lists.
-func NewGate(data string, j *order.Journal, machine func() string, now func() time.Time) *order.Gate {
-	own := orderformat.AudienceKey{Audience: OrderAudience(data), EncryptionKey: j.Recipient()}
-	return &order.Gate{MachineID: machine, Key: j, AudienceKey: own,
+// NewOrderGate returns the gate for the keys and the signers in a data directory. The caller sets its ApplyMemberLists.
+func NewOrderGate(data string, j *order.Journal, machine func() string, now func() time.Time) *order.Gate {
+	own := orderformat.AudienceKey{Audience: OrderAudience(data), EncryptionKey: j.EncryptionKey()}
+	return &order.Gate{MachineID: machine, Decrypter: j, AudienceKey: own,
 		Verify:     order.NewVerifier(func() ([]wire.Signer, error) { return signers.ListReadable(data) }),
 		OneTimeKey: func() (orderformat.AudienceKey, order.Opener) { return readOneTimeKey(data, own, now()) }}
 }
 
 func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.ListReadable(a.Dirs.Data) }
 
-// awaitRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
+// awaitOrderRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
 // journal does, so it first waits for one attempt to open the journal.
-func (a *Agent) awaitRunner() *order.Runner {
+func (a *Agent) awaitOrderRunner() *order.Runner {
 	<-a.journalOpenTried
 	return a.orderRunner.Load()
 }
 
-// openJournal opens the order journal, retrying until it succeeds. It calls failed() after each failure, and returns nil
+// openJournalWithRetry opens the order journal, retrying until it succeeds. It calls failed() after each failure, and returns nil
 // if the context ends first.
-func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
+func (a *Agent) openJournalWithRetry(ctx context.Context, failed func()) *order.Journal {
 	for {
 		file := filepath.Join(a.Dirs.Data, agentpath.OrdersFile)
 		_, absent := os.Lstat(file)
@@ -97,12 +97,12 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 			if created {
 				a.Log.Info("created a new journal of orders; this machine refuses all orders that were submitted before the journal was created")
 			}
-			a.detectLostJournal(j.Recipient(), created && absent == nil)
-			a.setOrdersError(nil)
+			a.detectLostJournal(j.EncryptionKey(), created && absent == nil)
+			a.setJournalError(nil)
 			return j
 		}
 
-		a.setOrdersError(err)
+		a.setJournalError(err)
 		failed()
 		select {
 		case <-ctx.Done():
@@ -112,24 +112,24 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 	}
 }
 
-// setOrdersError records err as the reason why the machine cannot run orders. A nil err means that the
+// setJournalError records err as the reason why the machine cannot run orders. A nil err means that the
 // machine can run them.
-func (a *Agent) setOrdersError(err error) {
+func (a *Agent) setJournalError(err error) {
 	if err == nil {
-		if a.ordersErr.Swap(nil) != nil {
-			a.probes.RecheckOwn()
+		if a.orderJournalErr.Swap(nil) != nil {
+			a.readinessProbes.RecheckAgentBlockers()
 		}
 		return
 	}
 	msg := err.Error()
-	if old := a.ordersErr.Swap(&msg); old == nil || *old != msg {
+	if old := a.orderJournalErr.Swap(&msg); old == nil || *old != msg {
 		a.Log.Error("this machine cannot run orders", "error", err)
-		a.probes.RecheckOwn()
+		a.readinessProbes.RecheckAgentBlockers()
 	}
 }
 
-// dialForOrders returns the client for requests about orders, which uses the connection of the check-ins.
-func (a *Agent) dialForOrders() (order.Plane, error) {
+// sharedOrderClient returns the client for requests about orders, which uses the connection of the check-ins.
+func (a *Agent) sharedOrderClient() (order.PlaneClient, error) {
 	c, cred, err := a.checkInLoop.Load().SharedClient()
 	if err != nil {
 		return nil, err
@@ -141,10 +141,10 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 	return factsReportingPlane{plane.OrderClient{Client: client, Credential: cred}, a}, nil
 }
 
-// pauseOrders suspends all requests about orders until the plane accepts another check-in.
-func (a *Agent) pauseOrders() {
+// pauseOrderRequests suspends all requests about orders until the plane accepts another check-in.
+func (a *Agent) pauseOrderRequests() {
 	if r := a.orderRunner.Load(); r != nil {
-		r.Pause()
+		r.PauseUntilCheckIn()
 	}
 }
 
@@ -154,25 +154,25 @@ type signerReport struct {
 	kinds        *wire.SignerKinds
 }
 
-// readSigners refreshes the report about the signers, and schedules a check-in if it has changed.
-func (a *Agent) readSigners() error {
-	a.readSignersMu.Lock()
-	defer a.readSignersMu.Unlock()
-	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, a.Account.Home, a.credentials.Machine(), a.signingKey)
+// refreshSignerReport refreshes the report about the signers, and schedules a check-in if it has changed.
+func (a *Agent) refreshSignerReport() error {
+	a.signerReportMu.Lock()
+	defer a.signerReportMu.Unlock()
+	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, a.Account.Home, a.credentials.MachineID(), a.signingKey)
 	report := &signerReport{fingerprints, kinds}
 	old := a.signerReport.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
-		a.endUntrustedSessions()
-		a.health.RunSoon() // a check ends with its author
+		a.endUntrustedRelaySessions()
+		a.healthChecks.RunSoon() // a check ends with its author
 		a.checkInSoon()
 	}
 	return err
 }
 
-// orderRecipient returns the public key for encrypting orders to this machine, or "" if the order journal is
+// orderEncryptionKey returns the public key for encrypting orders to this machine, or "" if the order journal is
 // not open.
-func (a *Agent) orderRecipient() string {
-	if r := a.awaitRunner(); r != nil {
+func (a *Agent) orderEncryptionKey() string {
+	if r := a.awaitOrderRunner(); r != nil {
 		return r.Gate.AudienceKey.EncryptionKey
 	}
 	return ""
@@ -189,7 +189,7 @@ func (a *Agent) orderBlockerCode() string {
 	}
 
 	holds, vendorHolds := "", ""
-	blockers, probed := a.probes.Blockers()
+	blockers, probed := a.readinessProbes.Blockers()
 	if !probed {
 		holds = wire.OrderNotProbed
 	}
@@ -208,35 +208,35 @@ func (a *Agent) orderBlockerCode() string {
 		}
 	}
 
-	if a.IsRestartingForGroups(context.Background(), false) {
+	if a.RestartIfGroupsChanged(context.Background(), false) {
 		return "groups_changed"
 	}
 
 	return cmp.Or(holds, vendorHolds)
 }
 
-// PickUpOrders implements api.Agent.
-func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
-	r := a.awaitRunner()
+// ClaimOrdersNow implements api.Agent.
+func (a *Agent) ClaimOrdersNow(ctx context.Context, id string) (session string) {
+	r := a.awaitOrderRunner()
 	if r == nil {
 		return ""
 	}
-	return r.PickUp(ctx, id)
+	return r.ClaimNow(ctx, id)
 }
 
-// CancelOrder implements api.Agent.
-func (a *Agent) CancelOrder(id string, at time.Time) error {
-	r := a.awaitRunner()
+// PreventOrderStart implements api.Agent.
+func (a *Agent) PreventOrderStart(id string, at time.Time) error {
+	r := a.awaitOrderRunner()
 	if r == nil {
 		return errors.New("the order journal is not open")
 	}
-	return r.Journal.RecordCancel(order.Name{Machine: a.credentials.Machine(), ID: id}, at)
+	return r.Journal.ForbidIfSignedBy(order.JournalKey{MachineID: a.credentials.MachineID(), OrderID: id}, at)
 }
 
 // onOrderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
 func (a *Agent) onOrderEnded() {
-	a.uploads.OnSessionChange()
-	a.endUntrustedSessions()
+	a.outputUploader.NotifySessionChange()
+	a.endUntrustedRelaySessions()
 	if r := a.orderRunner.Load(); r != nil {
 		r.OnSessionEnded()
 	}
@@ -246,17 +246,17 @@ func (a *Agent) onOrderEnded() {
 // but only `agentd run` may replace a damaged one, at startup.
 type nonReplacingJournal struct{ order.DiskFile }
 
-// Replace implements order.File.
+// Replace implements order.JournalFile.
 func (nonReplacingJournal) Replace([]byte) error {
 	return errors.New("the existing journal is damaged; restart agentd to replace it")
 }
 
-// OrderRecipient returns the public key for encrypting orders to this machine. It reads the key from the order
+// EnsureEncryptionKey returns the public key for encrypting orders to this machine. It reads the key from the order
 // journal, which it creates if necessary.
-func OrderRecipient(data string) (string, error) {
+func EnsureEncryptionKey(data string) (string, error) {
 	j, _, err := order.Open(nonReplacingJournal{order.DiskFile(filepath.Join(data, agentpath.OrdersFile))})
 	if err != nil {
 		return "", err
 	}
-	return j.Recipient(), nil
+	return j.EncryptionKey(), nil
 }

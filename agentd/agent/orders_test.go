@@ -14,7 +14,7 @@ func TestEarlyRequestWaitsForJournal(t *testing.T) {
 		tried := make(chan struct{})
 		a := &Agent{journalOpenTried: tried}
 		answer := make(chan string, 1)
-		go func() { answer <- a.orderRecipient() }()
+		go func() { answer <- a.orderEncryptionKey() }()
 		synctest.Wait()
 		a.orderRunner.Store(&order.Runner{Gate: &order.Gate{AudienceKey: orderformat.AudienceKey{EncryptionKey: "key"}}})
 		close(tried)

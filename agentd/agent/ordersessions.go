@@ -21,32 +21,32 @@ import (
 
 // orderSessions runs orders as sessions. It implements order.Sessions.
 type orderSessions struct {
-	sessions        *session.Manager
-	workspaces      *workspace.Manager
-	uploads         *outputupload.Uploader
-	depotUses       *depotUseTracker
-	depotRoute      func() depot.Route
-	dataDir         string // the data directory
-	runtimeDir      string // the runtime directory
-	planeNow        func() time.Time
-	releases        *release.Keeper
-	healthChecks    releaseChecks
-	resolveAttempts func() // see Agent.resolveReleaseAttempts
-	decryptEach     func(sealed []byte) ([]byte, error)
+	sessions               *session.Manager
+	workspaces             *workspace.Manager
+	outputUploader         *outputupload.Uploader
+	depotUses              *depotUseTracker
+	depotRoute             func() depot.Route
+	dataDir                string // the data directory
+	runtimeDir             string // the runtime directory
+	planeNow               func() time.Time
+	releases               *release.Keeper
+	releaseChecks          releaseHealthChecks
+	resolveReleaseAttempts func() // see Agent.resolveReleaseAttempts
+	decryptPerMachineFile  func(sealed []byte) ([]byte, error)
 
 	wouldStayDownAfterReboot func() bool
 }
 
 // Start implements order.Sessions.
 func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
-	err := s.start(ctx, o, id, begin)
+	err := s.startByKind(ctx, o, id, begin)
 	if err == nil {
-		s.depotUses.recordStart(id, o)
+		s.depotUses.recordOrderStart(id, o)
 	}
 	return err
 }
 
-func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+func (s *orderSessions) startByKind(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	kept, unusable := login.Load(s.dataDir)
 	if unusable != nil {
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
@@ -60,15 +60,15 @@ func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, beg
 		return s.startRelease(ctx, o, id, begin)
 	}
 
-	return s.startSession(ctx, o, id, func(wire.SessionRequest) error { return begin() })
+	return s.startCommandSession(ctx, o, id, func(wire.SessionRequest) error { return begin() })
 }
 
-// startSession runs the order's command. It calls begin() as Start does, with the final request.
-func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id string, begin func(wire.SessionRequest) error) (err error) {
+// startCommandSession runs the order's command. It calls begin() as Start does, with the final request.
+func (s *orderSessions) startCommandSession(ctx context.Context, o *wire.Order, id string, begin func(wire.SessionRequest) error) (err error) {
 	var each []byte
 	if o.Each != nil {
-		if each, err = s.decryptEach(o.Each.Sealed); err != nil {
-			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
+		if each, err = s.decryptPerMachineFile(o.Each.Sealed); err != nil {
+			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 	}
 
@@ -82,7 +82,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	}
 
 	if o.Workspace != "" {
-		ws, leave, err := s.workspaces.Enter(ctx, o.Workspace, req.Env, func() bool { return false })
+		ws, leave, err := s.workspaces.LockAndPrepare(ctx, o.Workspace, req.Env, func() bool { return false })
 		switch {
 		case ctx.Err() != nil: // agentd is stopping, and Enter has ended the workspace's prepare script
 			if err == nil {
@@ -90,26 +90,26 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 			}
 			return ctx.Err()
 		case err != nil:
-			return toNotStartedError(s.explainConflict(o.Workspace, err))
+			return toNotStartedError(s.refineWorkspaceConflict(o.Workspace, err))
 		}
 		defer leave()
-		req.Dir, req.Env = workspace.SessionDir(ws, s.workspaces.Account.ExpandHome(req.Dir)), workspace.Variables(ws, req.Env)
+		req.Dir, req.Env = workspace.SessionWorkDir(ws, s.workspaces.Account.ExpandHome(req.Dir)), workspace.EnvWithWorkspaceVars(ws, req.Env)
 	}
 
 	if r := o.Release; r != nil {
 		req.Env["FLEET_RELEASE"] = r.Name
 		req.Env["FLEET_VERSION"] = r.Version
-		req.Env[wire.AuthorEnvVar] = authorOf(o, order.SignerOf(ctx))
+		req.Env[wire.AuthorEnvVar] = authorFingerprint(o, order.SignerOf(ctx))
 	}
 
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
 		if err := hostshutdown.CheckCanReboot(ctx); err != nil {
 			s.sessions.Log.Warn("the agent's account cannot reboot this machine", "order", o.ID)
-			return cmp.Or(ctx.Err(), error(&order.NotStarted{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
+			return cmp.Or(ctx.Err(), error(&order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
 		}
 		if s.wouldStayDownAfterReboot() {
-			return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeNotAtBoot}
+			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.CodeNotAtBoot}
 		}
 	}
 
@@ -119,53 +119,53 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		isShuttingDown = hostshutdown.IsUnderway
 	}
 	if isShuttingDown(time.Now()) {
-		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
+		return &order.NotStartedError{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
 
 	signer := order.SignerOf(ctx)
 	setting := orderrun.PlanOptions{
-		Each:   each,
-		Route:  s.depotRoute(),
-		Expiry: s.expiryOf(o, signer),
-		Fence:  orderrun.FenceFor(signer, s.dataDir, s.runtimeDir),
-		Checks: s.healthChecks.forCarrier(ctx, o, req),
-		Keys: &orderrun.SignerKeys{Data: wire.Exact(s.dataDir), Audience: OrderAudience(s.dataDir), Release: o.Release,
-			Fingerprints: []string{signer.Fingerprint, authorOf(o, signer)}},
+		PerMachineArchive: each,
+		DepotRoute:        s.depotRoute(),
+		Expiry:            s.skewAdjustedExpiry(o, signer),
+		FetchFence:        orderrun.FetchFenceFor(signer, s.dataDir, s.runtimeDir),
+		Checks:            s.releaseChecks.ownAndPreviousChecks(ctx, o, req),
+		KeysToRecheck: &orderrun.SignerRecheck{DataDir: wire.Exact(s.dataDir), Audience: OrderAudience(s.dataDir), Release: o.Release,
+			Fingerprints: []string{signer.Fingerprint, authorFingerprint(o, signer)}},
 	}
 
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
 		ID:               o.ID,
-		Input:            o.Input,
+		Stdin:            o.Input,
 		Script:           o.Script,
 		Timeout:          timeout,
-		Alone:            o.Alone,
+		RunsAlone:        o.Alone,
 		Repair:           o.Repair,
-		UploadCheckpoint: outputupload.CheckpointFor(o),
-		CarrierPlan:      orderrun.PlanFor(o, setting),
+		UploadCheckpoint: outputupload.InitialCheckpointJSON(o),
+		CarrierPlan:      orderrun.EncodePlan(o, setting),
 		HasPhases:        o.Phases != nil,
 		BeforeCreate:     func() error { return begin(req) },
 	})
 
 	if o.Depot != nil {
-		s.uploads.OnSessionChange()
+		s.outputUploader.NotifySessionChange()
 	}
 
 	return toNotStartedError(err)
 }
 
-// expiryOf returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not cut short
+// skewAdjustedExpiry returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not cut short
 // an order that only the plane's clock judges.
-func (s *orderSessions) expiryOf(o *wire.Order, by wire.Signer) time.Time {
+func (s *orderSessions) skewAdjustedExpiry(o *wire.Order, by wire.Signer) time.Time {
 	if order.UsesOnlyPlaneClock(o, by) {
 		return o.ExpiresAt.Add(max(0, time.Since(s.planeNow())))
 	}
 	return o.ExpiresAt.Time
 }
 
-// explainConflict replaces a conflict error from workspace.Manager.Enter with a more specific error: either the
+// refineWorkspaceConflict replaces a conflict error from workspace.Manager.LockAndPrepare with a more specific error: either the
 // workspace is being removed, or a checkout has the wrong origin. The two cases need separate error codes,
 // because the plane never sees the message.
-func (s *orderSessions) explainConflict(name string, err error) error {
+func (s *orderSessions) refineWorkspaceConflict(name string, err error) error {
 	var refusal *wire.Refusal
 	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
 		return err
@@ -188,12 +188,12 @@ func toNotStartedError(err error) error {
 	var request *session.RequestError
 	var alone *session.ExclusiveOrderError
 
-	waits := func(code string) error { return &order.NotStarted{State: wire.OrderWaiting, Code: code} }
+	waits := func(code string) error { return &order.NotStartedError{State: wire.OrderWaiting, Code: code} }
 	switch {
-	case errors.Is(err, session.ErrUnclear):
-		return errors.Join(order.ErrUnclear, err)
+	case errors.Is(err, session.ErrHostStateUnknown):
+		return errors.Join(order.ErrSessionMayExist, err)
 	case errors.As(err, &request):
-		return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeBadRequest}
+		return &order.NotStartedError{State: wire.OrderRefused, Code: wire.CodeBadRequest}
 	case errors.As(err, &alone):
 		return waits(wire.CodeOrderAlone)
 	case errors.Is(err, session.ErrTooMany):
@@ -201,26 +201,26 @@ func toNotStartedError(err error) error {
 	case wire.IsDiskFull(err):
 		return waits(wire.CodeDiskFull)
 	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
-		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
+		return &order.NotStartedError{State: wire.OrderRefused, Code: ws.Code}
 	}
 
 	return err
 }
 
 // Poll implements order.Sessions. A version is therefore recorded before the result of its order is.
-func (s *orderSessions) Poll(id string) order.Outcome {
+func (s *orderSessions) Poll(id string) order.SessionStatus {
 	outcome := s.sessions.Outcome(id)
-	s.depotUses.recordOutcome(id, outcome)
+	s.depotUses.reportIfUnreachable(id, outcome)
 	if outcome.State == wire.SessionExited {
-		s.resolveAttempts()
+		s.resolveReleaseAttempts()
 	}
-	return order.Outcome(outcome)
+	return order.SessionStatus(outcome)
 }
 
 // Stop implements order.Sessions.
 func (s *orderSessions) Stop(ctx context.Context, id string, signedAt time.Time) error {
-	return s.sessions.Stop(ctx, id, signedAt)
+	return s.sessions.StopOrder(ctx, id, signedAt)
 }
 
 // IsIdle implements order.Sessions.
-func (s *orderSessions) IsIdle() bool { return s.sessions.IsIdle() && s.workspaces.BusyCount() == 0 }
+func (s *orderSessions) IsIdle() bool { return s.sessions.IsIdle() && s.workspaces.LockedCount() == 0 }

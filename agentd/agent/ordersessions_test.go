@@ -27,9 +27,9 @@ import (
 // sessionsWithoutHost returns sessions that are prepared in full, but fail to start.
 func sessionsWithoutHost(t *testing.T) *orderSessions {
 	data, run := t.TempDir(), t.TempDir()
-	m := &session.Manager{Dir: filepath.Join(data, "sessions"), RuntimeDir: run, Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
+	m := &session.Manager{SessionsDir: filepath.Join(data, "sessions"), RuntimeDir: run, Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
 	t.Cleanup(func() { m.Close() })
-	return &orderSessions{sessions: m, dataDir: data, runtimeDir: run, uploads: new(outputupload.Uploader),
+	return &orderSessions{sessions: m, dataDir: data, runtimeDir: run, outputUploader: new(outputupload.Uploader),
 		depotRoute: func() depot.Route { return depot.Route{} }, planeNow: func() time.Time { return time.Unix(1e9, 0) }}
 }
 
@@ -47,16 +47,16 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 		s := sessionsWithoutHost(t)
 		s.sessions.ShimPath = filepath.Join(s.dataDir, "host")
 		const saveConfig = "#!/bin/sh\nread -r line; printf %s \"$line\" >\"$0.json\"\n"
-		if err := errors.Join(createSigningKey(s.dataDir), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
+		if err := errors.Join(ensureSigningKey(s.dataDir), os.WriteFile(s.sessions.ShimPath, []byte(saveConfig), 0o700)); err != nil {
 			t.Fatal(err)
 		}
 
 		o := &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: s.planeNow().Add(asked)}}}
-		t.Log(s.start(t.Context(), o, wire.NewSessionID(), nil))
+		t.Log(s.startByKind(t.Context(), o, wire.NewSessionID(), nil))
 		config := readJSON[shim.Config](t, s.sessions.ShimPath+".json")
 
 		var plan wire.RelayPlan
-		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
+		if err := json.Unmarshal(config.FixedInput, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
 			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Lifetime, config.TimeoutS, err)
 		}
 	}
@@ -64,7 +64,7 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 
 // oneOrder offers an unencrypted order to a runner, and records the context in which it starts.
 type oneOrder struct {
-	order.Plane
+	order.PlaneClient
 	order.Sessions
 	order.Opener
 	offer   wire.OrderOffer
@@ -93,7 +93,7 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		}
 
 		o := &wire.Order{Schema: wire.SchemaOrderText, ID: "one", Machine: wire.NewMachineID(), Audience: strings.Repeat("a", 64),
-			Recipient: j.Recipient(), Argv: []wire.Exact{"job"}, Script: []byte("true")}
+			Recipient: j.EncryptionKey(), Argv: []wire.Exact{"job"}, Script: []byte("true")}
 		o.SignedAt.Time = time.Now()
 		o.ExpiresAt.Time = time.Now().Add(time.Hour)
 
@@ -104,9 +104,9 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 
 		one := &oneOrder{offer: wire.OrderOffer{ID: o.ID, Sealed: text}, started: make(chan context.Context, 1)}
 		r := &order.Runner{Journal: j, Sessions: one, Now: time.Now, Log: hclog.NewNullLogger()}
-		r.Dial = func() (order.Plane, error) { return one, nil }
+		r.Dial = func() (order.PlaneClient, error) { return one, nil }
 		r.BlockerCode = func() string { return "" }
-		r.Gate = &order.Gate{Key: one, AudienceKey: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
+		r.Gate = &order.Gate{Decrypter: one, AudienceKey: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
 		r.Gate.MachineID = func() string { return o.Machine }
 		r.Gate.Verify = func(string, []byte, []byte) (wire.Signer, error) { return by, nil }
 		r.OnCheckIn(true)
@@ -121,7 +121,7 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 // carriedFetch is the part of the carrier's plan that says what to fetch.
 type carriedFetch struct {
 	Fetch []string
-	Fence orderrun.Fence `json:"fenced_fetch"`
+	Fence orderrun.FetchFence `json:"fenced_fetch"`
 }
 
 func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
@@ -131,14 +131,14 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 		// As a repair, it does not wait for a shutdown that is scheduled on this computer.
 		o := &wire.Order{Argv: []wire.Exact{"true"}, Repair: true, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/var/log/app"}}}
 		var got carriedFetch
-		err := s.start(contextSignedBy(t, wire.Signer{Limits: limits}), o, id, func() error {
-			got = readJSON[carriedFetch](t, filepath.Join(s.sessions.Dir, id, shim.CarryFile))
+		err := s.startByKind(contextSignedBy(t, wire.Signer{Limits: limits}), o, id, func() error {
+			got = readJSON[carriedFetch](t, filepath.Join(s.sessions.SessionsDir, id, shim.CarryFile))
 			return errors.ErrUnsupported
 		})
 
 		want := carriedFetch{Fetch: []string{"/var/log/app"}}
 		if limits != nil {
-			want = carriedFetch{Fence: orderrun.Fence{Below: limits.FetchDirs, Except: []string{s.dataDir, s.runtimeDir}}}
+			want = carriedFetch{Fence: orderrun.FetchFence{AllowedBelow: limits.FetchDirs, ExceptDirs: []string{s.dataDir, s.runtimeDir}}}
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("got %v, error %v; want %v", got, err, want)

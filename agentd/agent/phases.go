@@ -17,23 +17,23 @@ import (
 // versionQueryTimeout is how long another version of agentd may take to say whether it knows phases.
 const versionQueryTimeout = 10 * time.Second
 
-// continueOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
-func (a *Agent) continueOrders(j *order.Journal) {
+// resumeInterruptedOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
+func (a *Agent) resumeInterruptedOrders(j *order.Journal) {
 	running := map[string]bool{}
-	for _, e := range j.OpenOrders() {
-		running[e.Session] = e.State == wire.OrderRunning
+	for _, e := range j.RunningOrUnconfirmed() {
+		running[e.SessionID] = e.State == wire.OrderRunning
 	}
 	a.sessions.ContinueUnfinished(func(session string) bool { return running[session] })
 }
 
-// mustDelayContinuation reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
+// mustDelayOrderResume reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
 // agent would fail its verification.
-func (a *Agent) mustDelayContinuation() bool {
-	return a.stopLatched.Load() || hostshutdown.IsUnderway(time.Now())
+func (a *Agent) mustDelayOrderResume() bool {
+	return a.stoppedByUser.Load() || hostshutdown.IsUnderway(time.Now())
 }
 
-// canFinishOrders returns an error if an order is unfinished, and the installed version could not continue it.
-func (a *Agent) canFinishOrders(artifact string) error {
+// checkVersionCanResume returns an error if an order is unfinished, and the installed version could not continue it.
+func (a *Agent) checkVersionCanResume(artifact string) error {
 	if len(a.sessions.UnfinishedIDs()) == 0 {
 		return nil
 	}

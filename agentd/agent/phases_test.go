@@ -32,12 +32,12 @@ func TestUnfinishedOrderRequiresVersionWithPhases(t *testing.T) { // R47
 	version := strings.Repeat("a", 64)
 	for exit, want := range []bool{true, false} {
 		s := sessionsWithoutHost(t)
-		a := &Agent{Dirs: s.sessions.Dirs(), sessions: s.sessions, actions: make(chan action, 1), Log: hclog.NewNullLogger()}
+		a := &Agent{Dirs: s.sessions.Dirs(), sessions: s.sessions, lifecycleActions: make(chan lifecycleAction, 1), Log: hclog.NewNullLogger()}
 		writeAgent(t, filepath.Join(s.dataDir, agentpath.VersionsDir, version), exit)
-		if err := shim.SaveUnfinished(filepath.Join(s.sessions.Dir, wire.NewSessionID()), new(shim.Config)); err != nil {
+		if err := shim.PersistAsUnfinished(filepath.Join(s.sessions.SessionsDir, wire.NewSessionID()), new(shim.Config)); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.Update(version, 0); (err == nil) != want {
+		if err := a.StartUpdateTrial(version, 0); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)
 		}
 	}
@@ -47,11 +47,11 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 	for exit, want := range []bool{true, false} {
 		a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, programDir: t.TempDir(), Log: hclog.NewNullLogger()}
 		a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-		l := &checkin.Loop{Store: a.credentials}
+		l := &checkin.Loop{Credentials: a.credentials}
 		l.Init()
 		a.checkInLoop.Store(l)
 		writeAgent(t, a.programDir, exit)
-		if err := a.Reach(t.Context(), wire.OrderReach{}); (err == nil) != want {
+		if err := a.VerifyReachable(t.Context(), wire.OrderReach{}); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)
 		}
 	}
@@ -60,9 +60,9 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 	synctest.Test(t, func(t *testing.T) {
 		s := sessionsWithoutHost(t)
-		dir := filepath.Join(s.sessions.Dir, wire.NewSessionID())
+		dir := filepath.Join(s.sessions.SessionsDir, wire.NewSessionID())
 		j, _, err := order.Open(order.DiskFile(filepath.Join(s.dataDir, agentpath.OrdersFile)))
-		err = errors.Join(err, shim.SaveUnfinished(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
+		err = errors.Join(err, shim.PersistAsUnfinished(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 
 		a := &Agent{sessions: s.sessions}
 		a.draining.Store(true)
-		a.continueOrders(j)
+		a.resumeInterruptedOrders(j)
 		synctest.Wait()
 		if !resumed {
 			t.Error("the drained agent did not resume the undo")
@@ -89,7 +89,7 @@ func TestRebootThatWouldStrandMachineIsRefused(t *testing.T) { // R47
 	s.wouldStayDownAfterReboot = func() bool { return true }
 
 	o := &wire.Order{Argv: []wire.Exact{"true"}, Phases: &wire.OrderPhases{Reboot: true}}
-	err := s.start(t.Context(), o, wire.NewSessionID(), func() error {
+	err := s.startByKind(t.Context(), o, wire.NewSessionID(), func() error {
 		t.Error("the order started")
 		return errors.ErrUnsupported
 	})

@@ -19,9 +19,9 @@ const (
 	// rewriteFactsAfter is how long unchanged facts are not written again. Only a write shows that a quota is used up,
 	// but each write costs ext4 about 130 kB.
 	rewriteFactsAfter = 8 * time.Hour
-	// offsetNoiseMS is how much the measured clock offset can vary without a write.
-	offsetNoiseMS = 1000
-	maxFactsSize  = 64 << 10
+	// clockOffsetNoiseMS is how much the measured clock offset can vary without a write.
+	clockOffsetNoiseMS = 1000
+	maxFactsSize       = 64 << 10
 )
 
 // writeProbeFacts gives the probes the facts that only agentd knows, such as the clock offset. It leaves the file alone if
@@ -36,7 +36,7 @@ func (a *Agent) writeProbeFacts() {
 	}
 
 	path := filepath.Join(a.Dirs.Data, agentpath.FactsFile)
-	written := a.factsWrittenAt.Load()
+	written := a.probeFactsWrittenAt.Load()
 	isRecent := written != nil && time.Since(*written) < rewriteFactsAfter
 	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && fileHasFacts(path, facts) {
 		return
@@ -48,13 +48,13 @@ func (a *Agent) writeProbeFacts() {
 	}
 
 	err = durable.WriteFile(path, append(text, '\n'), 0o600)
-	a.unwritableBlocker.Store(diskBlocker(a.Dirs.Data, err))
+	a.diskUnwritableBlocker.Store(blockerForWriteError(a.Dirs.Data, err))
 	if err != nil {
-		a.factsWrittenAt.Store(nil)
+		a.probeFactsWrittenAt.Store(nil)
 		a.Log.Warn("cannot save the clock offset for the probes", "error", err)
 		return
 	}
-	a.factsWrittenAt.Store(new(time.Now()))
+	a.probeFactsWrittenAt.Store(new(time.Now()))
 }
 
 // fileHasFacts reports whether the file has these facts, apart from the noise in the clock offset.
@@ -64,7 +64,7 @@ func fileHasFacts(path string, facts wire.AgentFacts) bool {
 	if err != nil || json.Unmarshal(text, &stored) != nil {
 		return false
 	}
-	if stored.ClockOffsetMS != nil && facts.ClockOffsetMS != nil && math.Abs(*stored.ClockOffsetMS-*facts.ClockOffsetMS) < offsetNoiseMS {
+	if stored.ClockOffsetMS != nil && facts.ClockOffsetMS != nil && math.Abs(*stored.ClockOffsetMS-*facts.ClockOffsetMS) < clockOffsetNoiseMS {
 		stored.ClockOffsetMS = facts.ClockOffsetMS
 	}
 	return stored == facts

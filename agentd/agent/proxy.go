@@ -13,7 +13,7 @@ import (
 // (R17).
 type proxyState struct {
 	proxy.Setting
-	err error // why the stored setting cannot be read
+	readErr error // why the stored setting cannot be read
 }
 
 // loadProxy reads the setting again.
@@ -32,7 +32,7 @@ func newProxySource(data string) *proxy.Source {
 
 // usesProxy reports whether requests for the plane's URL go through a proxy.
 func (a *Agent) usesProxy() bool {
-	p, _ := a.credentials.Plane()
+	p, _ := a.credentials.PlaneAndGate()
 	return p != nil && a.proxy.Load().IsUsedFor(p.URL)
 }
 
@@ -41,13 +41,13 @@ func (a *Agent) setUpProxyWatch() {
 	w.DataDir = a.Dirs.Data
 	w.Log = a.Log
 	w.CurrentSetting = func() (proxy.Setting, bool) { return a.proxy.Load().Setting, a.usesProxy() }
-	w.OnRejectionChange = func() { a.probes.RecheckOwn() }
-	w.OnAdopted = a.Reload
+	w.OnRejectionChange = func() { a.readinessProbes.RecheckAgentBlockers() }
+	w.OnNextAdopted = a.ReloadCredentialsAndProxy
 	w.ReachPlane = func(ctx context.Context, via proxy.Setting) error {
-		if a.stopLatched.Load() {
+		if a.stoppedByUser.Load() {
 			return errors.New("the agent is stopped")
 		}
-		return checkin.Reach(ctx, a.credentials, a.certs, via)
+		return checkin.VerifyReachable(ctx, a.credentials, a.certs, via)
 	}
 	w.Init()
 }

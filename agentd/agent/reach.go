@@ -23,39 +23,39 @@ import (
 // tell, because it remembers name servers, trust roots, the proxy and its credential. It therefore starts a process that
 // has only the service's environment, and reads everything else from the disk.
 
-// ReachVerb is the command of agentd that calls ReachAfresh. Its arguments are the data directory, and for a depot its URL,
+// ReachVerb is the command of agentd that calls ReachWithStoredConfig. Its arguments are the data directory, and for a depot its URL,
 // its pin and depot.Route.ClockLag. It prints the reason for a failure to standard error.
 const ReachVerb = "reach"
 
 const (
 	// reachTimeout limits the process of ReachVerb.
 	reachTimeout = time.Minute
-	// reportTimeout is how long Reach waits for the report about the phases.
-	reportTimeout = 2 * time.Second
+	// phaseReportTimeout is how long VerifyReachable waits for the report about the phases.
+	phaseReportTimeout = 2 * time.Second
 )
 
-// Reach implements api.Agent.
-func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
+// VerifyReachable implements api.Agent.
+func (a *Agent) VerifyReachable(ctx context.Context, to wire.OrderReach) error {
 	loop := a.checkInLoop.Load()
-	if loop == nil || a.stopLatched.Load() {
+	if loop == nil || a.stoppedByUser.Load() {
 		return errors.New("the agent is stopped")
 	}
 	if to.Depot != "" {
-		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLag().String())
+		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLagBehindPlane().String())
 	}
 
 	a.repairFiles() // a start repairs damaged files too
 	if err := a.reachInNewProcess(ctx); err != nil {
-		a.proxyWatch.ReportSuspicion() // check-ins may still succeed, through a tunnel that is already open
+		a.proxyWatch.ReportSuspectProxy() // check-ins may still succeed, through a tunnel that is already open
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	ctx, cancel := context.WithTimeout(ctx, phaseReportTimeout)
 	defer cancel()
 
 	r := a.orderRunner.Load()
 	paused := r != nil && !r.ReportNow(ctx)
-	if last := loop.Status(); paused || (last != nil && !last.OK) {
+	if last := loop.LastResult(); paused || (last != nil && !last.OK) {
 		a.checkInSoon() // the way is open again, but failed check-ins have made the delay long
 	}
 
@@ -86,16 +86,16 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 	return nil
 }
 
-// ReachAfresh returns nil if an agent that started now in this data directory would get an answer from the plane, or from
+// ReachWithStoredConfig returns nil if an agent that started now in this data directory would get an answer from the plane, or from
 // the depot that `to` names. It changes no file.
-func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag time.Duration) error {
+func ReachWithStoredConfig(ctx context.Context, data string, to wire.OrderReach, clockLag time.Duration) error {
 	if err := installation.CheckPrivate(data); err != nil {
 		return fmt.Errorf("the agent could not restart: %w", err)
 	}
 	via := newProxySource(data).Current()
 	store := credential.Open(credential.Dir(data))
 	if to.Depot == "" {
-		return checkin.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)
+		return checkin.VerifyReachable(ctx, store, certificate.Open(credential.Dir(data), store.MachineID), via)
 	}
 	return reachDepot(ctx, depot.Location{URL: to.Depot, Pin: to.Pin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
 }

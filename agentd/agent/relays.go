@@ -26,10 +26,10 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	dirs := s.sessions.Dirs()
 	lifetime := min(wire.RelayLifetime, o.Relay.Until.Sub(s.planeNow()))
 	if lifetime <= 0 {
-		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
+		return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
 	}
 
-	seed, err := readSeed(dirs.Data)
+	seed, err := readSigningKeySeed(dirs.Data)
 	if err != nil {
 		return err
 	}
@@ -45,24 +45,24 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelayVerb}, Dir: "/", Stdin: true}
 	return toNotStartedError(s.sessions.CreateForOrder(ctx, request, session.Order{
 		ID:           o.ID,
-		Input:        plan,
+		Stdin:        plan,
 		Timeout:      lifetime + relayGrace,
 		Repair:       true,
-		Relay:        &session.Relay{Session: id, Signer: signer, Person: cmp.Or(o.Relay.Person, signer)},
+		Relay:        &session.Relay{HolderSessionID: id, SignerFingerprint: signer, Person: cmp.Or(o.Relay.Person, signer)},
 		BeforeCreate: begin,
 	}))
 }
 
-// relaysOff reports whether the machine's owner has turned relays off.
-func (a *Agent) relaysOff() bool {
+// relaysDisabled reports whether the machine's owner has turned relays off.
+func (a *Agent) relaysDisabled() bool {
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.NoRelaysFile))
 	return err == nil
 }
 
-// endUntrustedSessions ends the sessions from the relays of keys that were removed or narrowed (R50). It does not block.
+// endUntrustedRelaySessions ends the sessions from the relays of keys that were removed or narrowed (R50). It does not block.
 // A list that cannot be read removes nobody.
-func (a *Agent) endUntrustedSessions() {
-	a.sessions.EndUntrusted(func(fingerprint string) bool {
+func (a *Agent) endUntrustedRelaySessions() {
+	a.sessions.EndRevokedRelaySessions(func(fingerprint string) bool {
 		keys, err := signers.List(a.Dirs.Data)
 		signer, found := signerfile.Find(keys, fingerprint)
 		return err != nil || (found && signer.Kind() == wire.SignerFull)

@@ -27,7 +27,7 @@ import (
 
 func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
 	t.Run("order ended", func(t *testing.T) { testRelayedSessionEnds(t, (*Agent).onOrderEnded) })
-	t.Run("signers changed", func(t *testing.T) { testRelayedSessionEnds(t, func(a *Agent) { a.readSigners() }) })
+	t.Run("signers changed", func(t *testing.T) { testRelayedSessionEnds(t, func(a *Agent) { a.refreshSignerReport() }) })
 	t.Run("agentd started", func(t *testing.T) { testRelayedSessionEnds(t, startOrders) })
 }
 
@@ -38,14 +38,14 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 		guest := signerfile.FullSigner(other)
 		guest.OrdersOnly = state == "restricted"
 		if state != "removed" {
-			if _, err := signers.Set(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey()), guest}, signers.Now); err != nil {
+			if _, err := signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey()), guest}, signers.LocalChangeNumber); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, "sessions"), RuntimeDir: t.TempDir(), Log: hclog.NewNullLogger()}
+		a.sessions = &session.Manager{SessionsDir: filepath.Join(a.Dirs.Data, "sessions"), RuntimeDir: t.TempDir(), Log: hclog.NewNullLogger()}
 		id, relay := wire.NewSessionID(), wire.NewSessionID()
-		dir, relayDir := filepath.Join(a.sessions.Dir, id), filepath.Join(a.sessions.Dir, relay)
+		dir, relayDir := filepath.Join(a.sessions.SessionsDir, id), filepath.Join(a.sessions.SessionsDir, relay)
 		record := fmt.Appendf(nil, `{"id": %q, "meeting": {"session": %q, "signer": %q}}`, id, relay, guest.Fingerprint)
 		err := errors.Join(
 			os.MkdirAll(dir, 0o700),
@@ -62,8 +62,8 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 
 		holdSessionLock(t, dir)
 		a.credentials = credential.Open(credential.Dir(a.Dirs.Data))
-		a.health = new(health.Keeper)
-		a.uploads = new(outputupload.Uploader)
+		a.healthChecks = new(health.Keeper)
+		a.outputUploader = new(outputupload.Uploader)
 		a.signerReport.Store(new(signerReport))
 		event(a)
 		a.sessions.Close()
@@ -75,7 +75,7 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 
 func TestExpiredRelayDoesNotStart(t *testing.T) { // R50
 	now := time.Unix(1e9, 0)
-	s := &orderSessions{sessions: &session.Manager{Dir: t.TempDir()}, planeNow: func() time.Time { return now }}
+	s := &orderSessions{sessions: &session.Manager{SessionsDir: t.TempDir()}, planeNow: func() time.Time { return now }}
 	for _, left := range []time.Duration{time.Second, 0, -time.Second} {
 		// A relay that has not expired fails later, because the machine has no signing key.
 		err := s.startRelay(t.Context(), &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: now.Add(left)}}}, "", nil)
@@ -88,7 +88,7 @@ func TestExpiredRelayDoesNotStart(t *testing.T) { // R50
 // startOrders runs only the startup of runOrders.
 func startOrders(a *Agent) {
 	a.Log = hclog.NewNullLogger()
-	a.releases = &release.Keeper{File: filepath.Join(a.Dirs.Data, "releases")}
+	a.releases = &release.Keeper{StatePath: filepath.Join(a.Dirs.Data, "releases")}
 	a.signerReport.Store(nil) // a new process has no earlier report to compare with
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -14,10 +14,10 @@ import (
 
 func (a *Agent) setUpReleases() {
 	a.releases = &release.Keeper{
-		File:      filepath.Join(a.Dirs.Data, agentpath.ReleasesFile),
+		StatePath: filepath.Join(a.Dirs.Data, agentpath.ReleasesFile),
 		ChecksDir: filepath.Join(a.Dirs.Data, agentpath.ReleaseChecksDir),
 		OnCurrentChange: func() {
-			a.health.RunSoon()
+			a.healthChecks.RunSoon()
 			a.checkInSoon()
 		},
 	}
@@ -25,7 +25,7 @@ func (a *Agent) setUpReleases() {
 	if err := a.releases.Load(); err != nil {
 		a.Log.Error("this machine does not know its releases", "error", err)
 	}
-	a.releases.ForgetFormer(a.credentials.Machine())
+	a.releases.ForgetFormerIDVersions(a.credentials.MachineID())
 }
 
 // resolveReleaseAttempts records the versions whose orders have succeeded.
@@ -34,16 +34,16 @@ func (a *Agent) resolveReleaseAttempts() {
 	if r == nil {
 		return
 	}
-	err := a.releases.ResolveAttempts(func(session string) release.Outcome { return a.outcomeOf(session, r.Journal) })
+	err := a.releases.ResolveAttempts(func(session string) release.Outcome { return a.releaseOutcomeOf(session, r.Journal) })
 	if failed := err != nil; a.releaseErrLogged.Swap(failed) != failed && failed {
 		a.Log.Warn("cannot record the machine's releases; trying again", "error", err)
 	}
 }
 
-// outcomeOf leaves a missing session to the runner, because it can still appear after a crash.
-func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
+// releaseOutcomeOf leaves a missing session to the runner, because it can still appear after a crash.
+func (a *Agent) releaseOutcomeOf(session string, j *order.Journal) release.Outcome {
 	switch o := a.sessions.Outcome(session); {
-	case o.State == wire.SessionExited && o.Exit == 0 && o.CutOffCause == "":
+	case o.State == wire.SessionExited && o.ExitCode == 0 && o.CutOffCause == "":
 		if a.sessions.OrderWarning(session) == wire.WarningCheckNotKept {
 			return release.SucceededWithoutCheck
 		}
@@ -54,8 +54,8 @@ func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 		return release.Undecided
 	}
 
-	for _, e := range j.OpenOrders() {
-		if e.Session == session && e.State == wire.OrderRunning {
+	for _, e := range j.RunningOrUnconfirmed() {
+		if e.SessionID == session && e.State == wire.OrderRunning {
 			return release.Undecided
 		}
 	}
@@ -65,43 +65,43 @@ func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 
 // startRelease is Start for the order of a release (R51).
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
-	s.resolveAttempts()
+	s.resolveReleaseAttempts()
 	switch err := s.releases.ReserveAttempt(o, id, s.planeNow()); {
 	case errors.Is(err, release.ErrAlreadyCurrent):
-		return s.startSession(ctx, noOpOrder(o), id, func(wire.SessionRequest) error {
+		return s.startCommandSession(ctx, noOpOrder(o), id, func(wire.SessionRequest) error {
 			if err := begin(); err != nil {
 				return err
 			}
-			s.healthChecks.transferAuthorship(o, order.SignerOf(ctx))
+			s.releaseChecks.transferAuthorship(o, order.SignerOf(ctx))
 			return nil
 		})
 	case err != nil:
-		return TranslateReserveError(err)
+		return ReserveErrorToNotStarted(err)
 	}
-	defer s.releases.FinishStarting(o.Release.Name)
+	defer s.releases.ClearStartingMark(o.Release.Name)
 
-	return s.startSession(ctx, o, id, func(req wire.SessionRequest) error {
-		if err := s.releases.RecordAttempt(o.Release.Name, s.healthChecks.scriptFor(o, req)); err != nil {
+	return s.startCommandSession(ctx, o, id, func(req wire.SessionRequest) error {
+		if err := s.releases.RecordAttempt(o.Release.Name, s.releaseChecks.healthScriptFor(o, req)); err != nil {
 			return err
 		}
 		return begin()
 	})
 }
 
-// TranslateReserveError translates an error of release.Keeper.ReserveAttempt into one that package order understands.
-func TranslateReserveError(err error) error {
-	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
+// ReserveErrorToNotStarted translates an error of release.Keeper.ReserveAttempt into one that package order understands.
+func ReserveErrorToNotStarted(err error) error {
+	refused := func(code string) error { return &order.NotStartedError{State: wire.OrderRefused, Code: code} }
 	switch {
-	case errors.Is(err, release.ErrOlder):
+	case errors.Is(err, release.ErrOlderVersion):
 		return refused(wire.OrderReleaseOlder)
 	case errors.Is(err, release.ErrEntryOlder):
 		return refused(wire.OrderEntryOlder)
-	case errors.Is(err, release.ErrAhead):
+	case errors.Is(err, release.ErrFutureVersion):
 		return refused(wire.OrderReleaseAhead)
 	case errors.Is(err, release.ErrTooManyReleases):
 		return refused(wire.OrderReleasesFull)
 	case errors.Is(err, release.ErrBusy):
-		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderWaitsTurn}
+		return &order.NotStartedError{State: wire.OrderWaiting, Code: wire.OrderWaitsTurn}
 	}
 
 	return err
@@ -122,16 +122,16 @@ func noOpOrder(o *wire.Order) *wire.Order {
 	return idle
 }
 
-// ReportReleases returns wire.OrderReport.Releases. It reads only memory.
-func ReportReleases(releases *release.Keeper, checks *health.Keeper) []wire.MachineRelease {
+// BuildReleaseReport returns wire.OrderReport.Releases. It reads only memory.
+func BuildReleaseReport(releases *release.Keeper, checks *health.Keeper) []wire.MachineRelease {
 	current := releases.Current()
 	if current == nil {
 		return nil
 	}
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
-		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && checks.IsFailing(healthCheckName(v)),
-			Entry: v.Entry, CheckStopped: checks.IsStopped(healthCheckName(v)), CheckUnbound: v.Checked && !v.Bound})
+		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.CheckedByScript && checks.IsFailingRepeatedly(releaseCheckName(v)),
+			Entry: v.EntryNumber, CheckStopped: checks.IsCheckStopped(releaseCheckName(v)), CheckUnbound: v.CheckedByScript && !v.CheckBoundToAuthor})
 	}
 	return reported
 }

@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// requestHandler handles one kind of request from the plane (R16).
+// planeRequestHandler handles one kind of request from the plane (R16).
 //
 // The check-in loop only passes the request on, so disk access, probes and uploads never delay a check-in (R17). The
 // plane repeats an open request in its response to every check-in. If a request is dropped, fails or is
 // interrupted by a restart, it simply arrives again.
-type requestHandler struct {
-	pending      chan planeRequest
-	lastAnswered atomic.Pointer[time.Time] // timestamp of the last request answered since agentd started; nil if none
+type planeRequestHandler struct {
+	pending           chan planeRequest
+	lastAnsweredStamp atomic.Pointer[time.Time] // timestamp of the last request answered since agentd started; nil if none
 }
 
 type planeRequest struct {
@@ -32,11 +32,13 @@ type planeRequest struct {
 	logLines    int // number of lines to upload; log requests only
 }
 
-func newRequestHandler() *requestHandler { return &requestHandler{pending: make(chan planeRequest, 1)} }
+func newRequestHandler() *planeRequestHandler {
+	return &planeRequestHandler{pending: make(chan planeRequest, 1)}
+}
 
 // setPending replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
 // request, and setPending only drops the pending one. Only the check-in loop calls it, so the channel send never blocks.
-func (w *requestHandler) setPending(at *time.Time, lines int) {
+func (w *planeRequestHandler) setPending(at *time.Time, lines int) {
 	select {
 	case <-w.pending:
 	default:
@@ -46,14 +48,14 @@ func (w *requestHandler) setPending(at *time.Time, lines int) {
 	}
 }
 
-// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.lastAnswered.
-func (w *requestHandler) run(ctx context.Context, answer func(planeRequest)) {
+// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.lastAnsweredStamp.
+func (w *planeRequestHandler) run(ctx context.Context, answer func(planeRequest)) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case r := <-w.pending:
-			if last := w.lastAnswered.Load(); last == nil || !last.Equal(r.requestedAt) {
+			if last := w.lastAnsweredStamp.Load(); last == nil || !last.Equal(r.requestedAt) {
 				answer(r)
 			}
 		}
@@ -76,8 +78,8 @@ func (a *Agent) serveProbeRequests(ctx context.Context) {
 			return
 		}
 		ran[oldest], oldest = time.Now(), (oldest+1)%len(ran)
-		if a.probeNow(ctx) == nil {
-			a.probeRequests.lastAnswered.Store(&r.requestedAt)
+		if a.runChecksAndProbes(ctx) == nil {
+			a.probeRequests.lastAnsweredStamp.Store(&r.requestedAt)
 			a.checkInSoon()
 		}
 	})
@@ -87,10 +89,10 @@ func (a *Agent) serveProbeRequests(ctx context.Context) {
 func (a *Agent) serveLogRequests(ctx context.Context) {
 	logged := ""
 	a.logRequests.run(ctx, func(r planeRequest) {
-		switch err := a.handleLogRequest(ctx, r); {
+		switch err := a.uploadLogIfUnanswered(ctx, r); {
 		case err == nil:
 			logged = ""
-			a.logRequests.lastAnswered.Store(&r.requestedAt)
+			a.logRequests.lastAnsweredStamp.Store(&r.requestedAt)
 		case ctx.Err() == nil && err.Error() != logged:
 			logged = err.Error()
 			a.Log.Warn("cannot upload the log; trying again after each check", "error", err)
@@ -98,8 +100,8 @@ func (a *Agent) serveLogRequests(ctx context.Context) {
 	})
 }
 
-// handleLogRequest uploads the log, unless an earlier run of agentd has already answered the same request.
-func (a *Agent) handleLogRequest(ctx context.Context, r planeRequest) error {
+// uploadLogIfUnanswered uploads the log, unless an earlier run of agentd has already answered the same request.
+func (a *Agent) uploadLogIfUnanswered(ctx context.Context, r planeRequest) error {
 	note, value := filepath.Join(a.Dirs.Data, agentpath.LogRequestFile), r.requestedAt.UTC().Format(time.RFC3339Nano)+"\n"
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
 		return nil
@@ -128,12 +130,12 @@ func (a *Agent) handleLogRequest(ctx context.Context, r planeRequest) error {
 }
 
 func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) error {
-	if a.stopLatched.Load() {
+	if a.stoppedByUser.Load() {
 		return errors.New("a user stopped this agent")
 	}
 
 	packed, truncated := logtext.Pack(logfile.RedactPaths(lines))
-	c, cred, err := a.checkInLoop.Load().NewClient()
+	c, cred, err := a.checkInLoop.Load().NewDedicatedClient()
 	if err != nil {
 		return err
 	}

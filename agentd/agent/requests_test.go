@@ -25,7 +25,7 @@ func TestRequestIsAnsweredOnce(t *testing.T) { // R16
 		w, answered := newRequestHandler(), []int64{}
 		go w.run(t.Context(), func(r planeRequest) {
 			answered = append(answered, r.requestedAt.Unix())
-			w.lastAnswered.Store(&r.requestedAt)
+			w.lastAnsweredStamp.Store(&r.requestedAt)
 		})
 
 		for _, at := range []int64{1, 1, 2} {
@@ -57,15 +57,15 @@ func (p *logPlane) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 	synctest.Test(t, func(t *testing.T) {
 		p := &logPlane{machine: wire.NewMachineID()}
-		l := &checkin.Loop{Store: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
+		l := &checkin.Loop{Credentials: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
 		doc := &wire.Credential{Schema: wire.SchemaCredential, Machine: p.machine, Generation: 7,
 			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}
-		if _, err := l.Store.Install(doc, false); err != nil {
+		if _, err := l.Credentials.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}
 
-		l.Body = func() wire.CheckBody { return wire.CheckBody{} }
-		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (checkin.Plane, error) {
+		l.BuildBody = func() wire.CheckBody { return wire.CheckBody{} }
+		l.Dial = func(at credential.PlaneConfig, _ *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return plane.NewWithTransport(p, at, nil), nil
 		}
 		l.Init()

@@ -15,16 +15,16 @@ const factsTimeout = 2 * time.Second
 // factsReportingPlane is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
 // seen the result also sees what the order has changed.
 type factsReportingPlane struct {
-	order.Plane
+	order.PlaneClient
 	agent *Agent
 }
 
-// ReportOrder implements order.Plane.
+// ReportOrder implements order.PlaneClient.
 func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
-		p.agent.addSessionDetails(&r, id)
-		r.Facts = p.agent.facts.ReadWithTimeout(factsTimeout)
-		r.Releases = ReportReleases(p.agent.releases, p.agent.health)
+		p.agent.addWarningAndDownload(&r, id)
+		r.Facts = p.agent.facts.CollectWithTimeout(factsTimeout)
+		r.Releases = BuildReleaseReport(p.agent.releases, p.agent.healthChecks)
 		facts, _ := json.Marshal(r.Facts)
 		releases, _ := json.Marshal(r.Releases)
 		if len(facts)+len(releases) > wire.MaxReportedFacts {
@@ -33,14 +33,14 @@ func (p factsReportingPlane) ReportOrder(ctx context.Context, id string, r wire.
 		}
 	}
 
-	return p.Plane.ReportOrder(ctx, id, r)
+	return p.PlaneClient.ReportOrder(ctx, id, r)
 }
 
-// addSessionDetails completes the result of an order. The session has these parts, because the journal's format is fixed.
-func (a *Agent) addSessionDetails(r *wire.OrderReport, id string) {
-	e, known := a.orderRunner.Load().Journal.Lookup(order.Name{Machine: a.credentials.Machine(), ID: id})
-	if known && e.Session != "" {
-		r.Warning = a.sessions.OrderWarning(e.Session)
-		r.Download = a.sessions.Downloaded(e.Session)
+// addWarningAndDownload completes the result of an order. The session has these parts, because the journal's format is fixed.
+func (a *Agent) addWarningAndDownload(r *wire.OrderReport, id string) {
+	e, known := a.orderRunner.Load().Journal.Lookup(order.JournalKey{MachineID: a.credentials.MachineID(), OrderID: id})
+	if known && e.SessionID != "" {
+		r.Warning = a.sessions.OrderWarning(e.SessionID)
+		r.Download = a.sessions.FinalDownloadStatus(e.SessionID)
 	}
 }

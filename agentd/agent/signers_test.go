@@ -40,7 +40,7 @@ func agentWithSigner(t *testing.T) (*Agent, ssh.Signer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = signers.Set(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey())}, signers.Now)
+	_, err = signers.AddOrUpdate(a.Dirs.Data, []wire.Signer{signerfile.FullSigner(key.PublicKey())}, signers.LocalChangeNumber)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func agentWithSigner(t *testing.T) (*Agent, ssh.Signer) {
 }
 
 func refusalCode(err error) string {
-	if refusal, ok := errors.AsType[*order.NotStarted](err); ok {
+	if refusal, ok := errors.AsType[*order.NotStartedError](err); ok {
 		return refusal.Code
 	}
 	return fault.CodeOf(err)
@@ -57,21 +57,21 @@ func refusalCode(err error) string {
 func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 	a, key := agentWithSigner(t)
 	for author, want := range map[string]string{ssh.FingerprintSHA256(key.PublicKey()): "", "SHA256:removed": wire.OrderAuthorEnded} {
-		a.releases = &release.Keeper{File: filepath.Join(t.TempDir(), "releases"), ChecksDir: t.TempDir()}
-		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, Session: "s_1"}
+		a.releases = &release.Keeper{StatePath: filepath.Join(t.TempDir(), "releases"), ChecksDir: t.TempDir()}
+		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, InstallSessionID: "s_1"}
 		script := &release.HealthScript{
 			Script: []byte("true"),
 			Argv:   []wire.Exact{"verify"},
 			Env:    map[string]wire.Exact{wire.AuthorEnvVar: wire.Exact(author)},
 		}
 
-		if err := a.releases.ReserveAttempt(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
+		if err := a.releases.ReserveAttempt(&wire.Order{Release: &v.ReleaseMark}, v.InstallSessionID, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.releases.RecordAttempt(v.Name, script); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := (releaseChecks{a}).load(t.Context(), v); refusalCode(err) != want {
+		if _, err := (releaseHealthChecks{a}).loadIfAuthorValid(t.Context(), v); refusalCode(err) != want {
 			t.Errorf("author %s: got %v, want code %q", author, err, want)
 		}
 	}
@@ -109,7 +109,7 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 		"malformed":                     wire.OrderUnreadable,
 	} {
 		sent := teamlist.Update{First: first.Digest, Head: head}
-		if err := a.teamListApplier(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
+		if err := a.memberListApplier(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
 			t.Errorf("list %s: got %v, want code %q", head, err, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	a, first := agentInTeam(t)
 	key, _ := machinekey.Derive(secret.FromString("seed"), "one")
 	id := wire.NewMachineID()
-	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
+	fingerprints, kinds, err := BuildSignerReport(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
 	if err != nil || len(fingerprints) != 1 || kinds.Team.ListDigest != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}

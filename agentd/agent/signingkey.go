@@ -20,35 +20,35 @@ import (
 
 const seedPrefix = "fk_"
 
-func isSeed(content []byte) bool {
+func isSigningKeySeed(content []byte) bool {
 	return len(content) > 40 && strings.HasPrefix(string(content), seedPrefix) && strings.HasSuffix(string(content), "\n")
 }
 
 var errSeedDamaged = errors.New("the signing key is damaged")
 
-func readSeed(data string) (secret.Text, error) {
+func readSigningKeySeed(data string) (secret.Text, error) {
 	content, err := durable.ReadPrivate(filepath.Join(data, agentpath.SigningKeyFile), 256)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the signing key: %w", err)
 	}
-	if !isSeed(content) {
+	if !isSigningKeySeed(content) {
 		return secret.Text{}, errSeedDamaged
 	}
 	return secret.FromString(string(content)), nil
 }
 
-// SigningKey returns the key with which the machine signs what it says (R37).
-func SigningKey(data string) (*machinekey.Key, error) {
-	seed, err := readSeed(data)
+// LoadSigningKey returns the key with which the machine signs what it says (R37).
+func LoadSigningKey(data string) (*machinekey.Key, error) {
+	seed, err := readSigningKeySeed(data)
 	if err != nil {
 		return nil, err
 	}
 	return machinekey.Derive(seed, OrderAudience(data))
 }
 
-// createSigningKey creates the key's secret if it is missing or damaged. The caller has tried Repair.
-func createSigningKey(data string) error {
-	_, err := readSeed(data)
+// ensureSigningKey creates the key's secret if it is missing or damaged. The caller has tried RepairDataFiles.
+func ensureSigningKey(data string) error {
+	_, err := readSigningKeySeed(data)
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errSeedDamaged) {
 		return err
 	}
@@ -60,7 +60,7 @@ func (a *Agent) signingKey() *machinekey.Key {
 	if key := a.cachedSigningKey.Load(); key != nil {
 		return key
 	}
-	key, err := SigningKey(a.Dirs.Data)
+	key, err := LoadSigningKey(a.Dirs.Data)
 	if err != nil {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (a *Agent) signingKey() *machinekey.Key {
 	return key
 }
 
-func (a *Agent) publicKey() string {
+func (a *Agent) publicSigningKey() string {
 	if key := a.signingKey(); key != nil {
 		return string(key.Public())
 	}
@@ -77,7 +77,7 @@ func (a *Agent) publicKey() string {
 
 // signReadmission implements checkin.Loop.SignReadmission.
 func (a *Agent) signReadmission(planeURL string, req *wire.Readmission) error {
-	key, err := SigningKey(a.Dirs.Data)
+	key, err := LoadSigningKey(a.Dirs.Data)
 	if err != nil {
 		return err
 	}

@@ -19,13 +19,13 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 	}
 
 	load := func() machinekey.Public {
-		if _, err := Repair(data); err != nil {
+		if _, err := RepairDataFiles(data); err != nil {
 			t.Fatal(err)
 		}
-		if err := createSigningKey(data); err != nil {
+		if err := ensureSigningKey(data); err != nil {
 			t.Fatal(err)
 		}
-		key, err := SigningKey(data)
+		key, err := LoadSigningKey(data)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/agentd/api"
 )
 
-// Sockets holds listening sockets by name. They stay open while agentd re-executes itself, so that no
+// HandoverSockets holds listening sockets by name. They stay open while agentd re-executes itself, so that no
 // connection is refused during a restart.
-type Sockets struct {
+type HandoverSockets struct {
 	mu     sync.Mutex
 	byName map[string]api.HandoverFiles
 }
 
 // Take removes and returns the named socket. The result is empty if no such socket survived the restart.
-func (s *Sockets) Take(name string) api.HandoverFiles {
+func (s *HandoverSockets) Take(name string) api.HandoverFiles {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.byName[name]
@@ -29,7 +29,7 @@ func (s *Sockets) Take(name string) api.HandoverFiles {
 }
 
 // Put stores a socket under a name, to keep it open during the restart.
-func (s *Sockets) Put(name string, l api.HandoverFiles) {
+func (s *HandoverSockets) Put(name string, l api.HandoverFiles) {
 	if len(l) == 0 {
 		return
 	}
@@ -42,7 +42,7 @@ func (s *Sockets) Put(name string, l api.HandoverFiles) {
 }
 
 // String returns the names and descriptors in the form that InheritedSockets reads.
-func (s *Sockets) String() string {
+func (s *HandoverSockets) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var words []string
@@ -53,7 +53,7 @@ func (s *Sockets) String() string {
 }
 
 // ClearCloseOnExec clears the sockets' close-on-exec flags, so that the restarted agentd inherits them.
-func (s *Sockets) ClearCloseOnExec() {
+func (s *HandoverSockets) ClearCloseOnExec() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.byName {
@@ -63,10 +63,10 @@ func (s *Sockets) ClearCloseOnExec() {
 	}
 }
 
-// InheritedSockets returns the sockets that agentd kept open across a restart, and marks them close-on-exec. `words`
-// is the text that Sockets.String returned before the restart.
-func InheritedSockets(encoded string) *Sockets {
-	s := &Sockets{}
+// InheritedSockets returns the sockets that agentd kept open across a restart, and marks them close-on-exec. `encoded`
+// is the text that HandoverSockets.String returned before the restart.
+func InheritedSockets(encoded string) *HandoverSockets {
+	s := &HandoverSockets{}
 	for _, word := range strings.Fields(encoded) {
 		name, numbers, _ := strings.Cut(word, "=")
 		var l api.HandoverFiles

@@ -29,21 +29,21 @@ import (
 // records of removed keys, of a team's last list and of releases do, because they only forbid. The latches need none, because
 // only their presence counts, and removing one is how a person ends it.
 var backedUpFiles = []statebackup.File{
-	{Name: credential.CurrentFile, IsValid: credential.IsCredentialFile, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
-	{Name: credential.PlaneFile, IsValid: credential.IsPlaneFile, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
-	{Name: certificate.CurrentFile, IsValid: certificate.IsKeyFile, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
-	{Name: agentpath.InstallationFile, IsValid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
-	{Name: agentpath.SigningKeyFile, IsValid: isSeed},
+	{Name: credential.CurrentFile, IsValid: credential.IsCredentialFile, WitnessFiles: []string{credential.PreviousFile, credential.ReplacedFile}},
+	{Name: credential.PlaneFile, IsValid: credential.IsPlaneFile, WitnessFiles: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
+	{Name: certificate.CurrentFile, IsValid: certificate.IsKeyFile, WitnessFiles: []string{certificate.PreviousFile, credential.ReplacedFile}},
+	{Name: agentpath.InstallationFile, IsValid: isInstallationID, WitnessFiles: []string{credential.ReplacedFile}},
+	{Name: agentpath.SigningKeyFile, IsValid: isSigningKeySeed},
 	{Name: proxy.SettingFile, IsValid: json.Valid},
 	{Name: agentpath.ServiceFile, IsValid: json.Valid},
 	{Name: agentpath.LoginFile, IsValid: json.Valid},
 	{Name: agentpath.RemovedSignersFile, IsValid: json.Valid},
 	{Name: agentpath.TeamListFile, IsValid: json.Valid},
 	{Name: agentpath.ReleasesFile, IsValid: json.Valid},
-	{Name: agentpath.HostFile, IsValid: isHostLine},
-	{Name: agentpath.ListenFile, IsValid: isNotEmpty, Optional: true},
-	{Name: agentpath.SkippedVersionFile, IsValid: isNotEmpty, Optional: true},
-	{Name: enroll.SignersFile, IsValid: isSignerList, ReportOnly: true},
+	{Name: agentpath.HostFile, IsValid: isValidHostFile},
+	{Name: agentpath.ListenFile, IsValid: isNotEmpty, MayBeRemoved: true},
+	{Name: agentpath.SkippedVersionFile, IsValid: isNotEmpty, MayBeRemoved: true},
+	{Name: enroll.ArtifactSignersFile, IsValid: isSignerList, ReportOnly: true},
 	{Name: agentpath.SignersFile, IsValid: isSignerList, ReportOnly: true},
 	{Name: agentpath.OrderSignersFile, IsValid: isSignerList, ReportOnly: true},
 	{Name: agentpath.LimitedSignersFile, IsValid: isSignerList, ReportOnly: true},
@@ -56,7 +56,7 @@ func isInstallationID(content []byte) bool {
 
 func isNotEmpty(content []byte) bool { return len(content) > 0 }
 
-func isHostLine(content []byte) bool {
+func isValidHostFile(content []byte) bool {
 	return bytes.Contains(content, []byte(" ")) && bytes.HasSuffix(content, []byte("\n"))
 }
 
@@ -69,7 +69,7 @@ func serviceScripts(data string) (scripts []statebackup.File) {
 		name := filepath.Join(agentpath.ServiceDir, strings.TrimSuffix(entry.Name(), statebackup.Suffix))
 		isScript := filepath.Ext(name) == ".sh" || filepath.Ext(name) == ".run"
 		if isScript && !slices.ContainsFunc(scripts, func(f statebackup.File) bool { return f.Name == name }) {
-			scripts = append(scripts, statebackup.File{Name: name, IsValid: isNotEmpty, Witnesses: []string{agentpath.ServiceFile}})
+			scripts = append(scripts, statebackup.File{Name: name, IsValid: isNotEmpty, WitnessFiles: []string{agentpath.ServiceFile}})
 		}
 	}
 	return scripts
@@ -80,29 +80,29 @@ func isSignerList(content []byte) bool {
 	return err == nil
 }
 
-// Repair repairs the damaged files in the data directory from their copies, and updates the other copies.
-func Repair(data string) (statebackup.Result, error) {
+// RepairDataFiles repairs the damaged files in the data directory from their copies, and updates the other copies.
+func RepairDataFiles(data string) (statebackup.Result, error) {
 	return statebackup.RepairAndRefresh(data, slices.Concat(backedUpFiles, serviceScripts(data)), credential.Dir(data).Lock)
 }
 
-// repairShownFor is how long the plane shows that a file was repaired, unless agentd restarts.
-const repairShownFor = 24 * time.Hour
+// repairWarningLifetime is how long the plane shows that a file was repaired, unless agentd restarts.
+const repairWarningLifetime = 24 * time.Hour
 
-// repairState remembers what Repair has found during this run.
+// repairState remembers what RepairDataFiles has found during this run.
 type repairState struct {
 	mu            sync.Mutex
 	repairedFiles []string
 	repairedAt    time.Time
 	lastLoggedErr string // the last error that was logged
 
-	dirChangedAt atomic.Int64 // the data directory's time of change when repairFilesIfChanged last looked
+	dataDirModTime atomic.Int64 // the data directory's time of change when repairFilesIfChanged last looked
 }
 
-// repairFiles calls Repair, and makes the running agent use the files that it has repaired.
+// repairFiles calls RepairDataFiles, and makes the running agent use the files that it has repaired.
 func (a *Agent) repairFiles() (damaged []string) {
-	result, err := Repair(a.Dirs.Data)
+	result, err := RepairDataFiles(a.Dirs.Data)
 	a.recordRepairs(result.Repaired, err)
-	if a.credentials.TakeRestoredFlag() { // from the copy in memory, if a check-in has noticed the damage first
+	if a.credentials.TakeRestoredFromMemory() { // from the copy in memory, if a check-in has noticed the damage first
 		a.recordRepairs([]string{credential.CurrentFile}, nil)
 	}
 
@@ -111,11 +111,11 @@ func (a *Agent) repairFiles() (damaged []string) {
 		a.credentials.Reload()
 		a.certs.Reload()
 		if l := a.checkInLoop.Load(); l != nil {
-			l.Reload()
+			l.NotifyReloaded()
 		}
 	}
 
-	return result.Damaged
+	return result.DamagedNotRepaired
 }
 
 // repairFilesIfChanged calls repairFiles if a file was replaced or looks damaged. It costs an idle agent one system call.
@@ -125,14 +125,14 @@ func (a *Agent) repairFilesIfChanged() {
 		return
 	}
 	changed := dir.ModTime().UnixNano()
-	before := a.repairs.dirChangedAt.Swap(changed)
+	before := a.fileRepairs.dataDirModTime.Swap(changed)
 	if changed != before || len(a.credentials.Status().DamagedFiles) > 0 {
 		a.repairFiles()
 	}
 }
 
 func (a *Agent) recordRepairs(repaired []string, err error) {
-	r := &a.repairs
+	r := &a.fileRepairs
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil && err.Error() != r.lastLoggedErr {
@@ -149,9 +149,9 @@ func (a *Agent) recordRepairs(repaired []string, err error) {
 	}
 }
 
-// signersRemedy says how to replace the lists of signers that are unreadable, and those that are named as damaged. An order
+// damagedSignersRemedy says how to replace the lists of signers that are unreadable, and those that are named as damaged. An order
 // can do it only while the list of full signers is intact.
-func (a *Agent) signersRemedy(damaged []string) string {
+func (a *Agent) damagedSignersRemedy(damaged []string) string {
 	const install = "run fleet install HOST --signers FILE"
 	lost := slices.Concat(damaged, signers.UnreadableFiles(a.Dirs.Data))
 	slices.Sort(lost)
@@ -168,11 +168,11 @@ func (a *Agent) signersRemedy(damaged []string) string {
 		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
 }
 
-// fileBlockers repairs what it can, and returns the blockers for damaged files.
-func (a *Agent) fileBlockers() (out []wire.Blocker) {
+// repairAndListBlockers repairs what it can, and returns the blockers for damaged files.
+func (a *Agent) repairAndListBlockers() (out []wire.Blocker) {
 	damaged := a.repairFiles()
 	a.repairJournalIfChanged()
-	if i := slices.Index(damaged, enroll.SignersFile); i >= 0 {
+	if i := slices.Index(damaged, enroll.ArtifactSignersFile); i >= 0 {
 		damaged = slices.Delete(damaged, i, i+1)
 		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
 			Detail: "the artifact-signers file is damaged or missing, so the machine may reject updates from a bundle",
@@ -182,7 +182,7 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
 			Detail: "a signer list is damaged or missing, so the machine may reject keys that it should accept: " + strings.Join(damaged, ", "),
-			Remedy: a.signersRemedy(damaged)})
+			Remedy: a.damagedSignersRemedy(damaged)})
 	}
 
 	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
@@ -192,11 +192,11 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 			Remedy: "restore the file from a backup; or delete the machine, remove the file, and install the machine again"})
 	}
 
-	r := &a.repairs
+	r := &a.fileRepairs
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if len(r.repairedFiles) > 0 && time.Since(r.repairedAt) < repairShownFor {
+	if len(r.repairedFiles) > 0 && time.Since(r.repairedAt) < repairWarningLifetime {
 		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
 			Detail: "agentd repaired damaged files: " + strings.Join(r.repairedFiles, ", "),
 			Remedy: "check the machine's disk; this warning clears after a day, or when agentd restarts"})

@@ -30,16 +30,16 @@ func (a *Agent) serveSockets(ctx context.Context) {
 	defer watches.Close()
 
 	s := &api.Server{
-		Agent:                 a,
-		Sessions:              a.sessions,
-		Tokens:                a.tokens,
-		LogFile:               a.LogFile,
-		Logger:                a.Log,
-		Watches:               watches,
-		IsRestartingForGroups: a.IsRestartingForGroups,
-		SessionWarning:        a.logoutWarning,
-		Workspaces:            a.workspaces,
-		Files:                 &files.Files{Tree: files.Unconfined{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
+		Agent:                  a,
+		Sessions:               a.sessions,
+		Tokens:                 a.apiTokens,
+		LogFile:                a.LogFile,
+		Logger:                 a.Log,
+		Watches:                watches,
+		RestartIfGroupsChanged: a.RestartIfGroupsChanged,
+		LogoutWarning:          a.logoutWarning,
+		Workspaces:             a.workspaces,
+		Files:                  &files.Files{Tree: files.Unconfined{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
 	}
 
 	handOver := a.handingOver.Load
@@ -47,12 +47,12 @@ func (a *Agent) serveSockets(ctx context.Context) {
 	defer beside.Wait()
 
 	beside.Go(func() { a.serveLoopback(ctx, s) })
-	beside.Go(func() { a.workspaces.SweepKept(ctx) })
+	beside.Go(func() { a.workspaces.SweepKeptLoop(ctx) })
 	for ctx.Err() == nil {
-		agent, err := api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket), a.Sockets.Take(agentpath.AgentSocket))
+		agent, err := api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket), a.HandoverSockets.Take(agentpath.AgentSocket))
 		var mint *api.Listener
 		if err == nil {
-			if mint, err = api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.MintSocket), a.Sockets.Take(agentpath.MintSocket)); err != nil {
+			if mint, err = api.Listen(filepath.Join(a.Dirs.Runtime, agentpath.MintSocket), a.HandoverSockets.Take(agentpath.MintSocket)); err != nil {
 				agent.Close()
 			}
 		}
@@ -61,7 +61,7 @@ func (a *Agent) serveSockets(ctx context.Context) {
 			if old := a.socketErr.Swap(&msg); old == nil || *old != msg {
 				a.Log.Error("cannot create the sockets", "error", err)
 			}
-			a.probes.RecheckOwn()
+			a.readinessProbes.RecheckAgentBlockers()
 			select {
 			case <-ctx.Done():
 			case <-time.After(socketRetryDelay):
@@ -71,20 +71,20 @@ func (a *Agent) serveSockets(ctx context.Context) {
 
 		a.socketErr.Store(nil)
 		a.stopIfLatched() // `agentd stop` may have created the latch before the socket existed
-		a.probes.RecheckOwn()
+		a.readinessProbes.RecheckAgentBlockers()
 		sctx, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
-		wg.Go(func() { api.Serve(sctx, s.AgentServer(), agent, handOver); cancel() })
-		wg.Go(func() { api.Serve(sctx, s.MintServer(), mint, handOver); cancel() })
-		wg.Go(func() { a.awaitSocketLoss(sctx); cancel() })
+		wg.Go(func() { api.Serve(sctx, s.AgentSocketServer(), agent, handOver); cancel() })
+		wg.Go(func() { api.Serve(sctx, s.MintSocketServer(), mint, handOver); cancel() })
+		wg.Go(func() { a.awaitSocketFileRemoval(sctx); cancel() })
 		wg.Wait()
-		a.Sockets.Put(agentpath.AgentSocket, agent.HandoverFiles())
-		a.Sockets.Put(agentpath.MintSocket, mint.HandoverFiles())
+		a.HandoverSockets.Put(agentpath.AgentSocket, agent.HandoverFiles())
+		a.HandoverSockets.Put(agentpath.MintSocket, mint.HandoverFiles())
 	}
 }
 
-// loopbackName is the name of the loopback listener in Sockets.
-const loopbackName = "loopback"
+// loopbackSocketName is the name of the loopback listener in HandoverSockets.
+const loopbackSocketName = "loopback"
 
 // serveLoopback serves the loopback port, if one is configured. If it cannot open the port, it reports a
 // blocker and tries again.
@@ -93,7 +93,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	if addr == "" {
 		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.ListenFile), 256)
 		if err != nil {
-			a.Sockets.Take(loopbackName).Close()
+			a.HandoverSockets.Take(loopbackSocketName).Close()
 			if !errors.Is(err, fs.ErrNotExist) {
 				a.setLoopbackError(err)
 			}
@@ -103,7 +103,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	}
 
 	for ctx.Err() == nil {
-		l, err := api.ListenLoopback(addr, a.Sockets.Take(loopbackName))
+		l, err := api.ListenLoopback(addr, a.HandoverSockets.Take(loopbackSocketName))
 		var srv *api.HTTP
 		if err == nil {
 			if srv, err = s.LoopbackServer(); err != nil {
@@ -116,7 +116,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 			a.servedLoopbackAddr.Store(&at)
 			api.Serve(ctx, srv, l, a.handingOver.Load)
 			a.servedLoopbackAddr.Store(nil)
-			a.Sockets.Put(loopbackName, l.HandoverFiles())
+			a.HandoverSockets.Put(loopbackSocketName, l.HandoverFiles())
 			if ctx.Err() != nil {
 				return
 			}
@@ -135,19 +135,19 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 func (a *Agent) setLoopbackError(err error) {
 	if err == nil {
 		if a.loopbackErr.Swap(nil) != nil {
-			a.probes.RecheckOwn()
+			a.readinessProbes.RecheckAgentBlockers()
 		}
 		return
 	}
 	msg := "cannot listen on the loopback port: " + err.Error()
 	if old := a.loopbackErr.Swap(&msg); old == nil || *old != msg {
 		a.Log.Error("cannot serve the loopback port", "error", err)
-		a.probes.RecheckOwn()
+		a.readinessProbes.RecheckAgentBlockers()
 	}
 }
 
-// awaitSocketLoss blocks until a socket file has disappeared, so that the caller can recreate it.
-func (a *Agent) awaitSocketLoss(ctx context.Context) {
+// awaitSocketFileRemoval blocks until a socket file has disappeared, so that the caller can recreate it.
+func (a *Agent) awaitSocketFileRemoval(ctx context.Context) {
 	t := time.NewTicker(socketRetryDelay)
 	defer t.Stop()
 
@@ -157,7 +157,7 @@ func (a *Agent) awaitSocketLoss(ctx context.Context) {
 			return
 		case <-t.C:
 			if a.isDataDirReplaced() {
-				a.sendAction(action{kind: actionExit})
+				a.sendAction(lifecycleAction{kind: actionExitReplaced})
 				continue
 			}
 			for _, name := range []string{agentpath.AgentSocket, agentpath.MintSocket} {
@@ -174,15 +174,15 @@ func (a *Agent) awaitSocketLoss(ctx context.Context) {
 func (a *Agent) Identity() wire.Identity {
 	st := a.credentials.Status()
 	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true,
-		Machine: st.Machine, Account: a.Account.Name, UID: a.Account.UID,
+		Machine: st.MachineID, Account: a.Account.Name, UID: a.Account.UID,
 		Host: a.hostname, Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation,
-		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderRecipient(), Version: a.Version}
-	id.SigningKey = a.publicKey() // after the recipient, which is known only once the key is
-	if st.Record != nil {
-		row := &wire.IdentityRow{Machine: st.Record.Machine, ConfirmedAt: wire.Time{Time: st.Record.At}, AgeS: time.Since(st.Record.At).Seconds()}
-		row.FirstCheck = !a.stopLatched.Load() // the socket can open before the loop exists
+		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderEncryptionKey(), Version: a.Version}
+	id.SigningKey = a.publicSigningKey() // after the recipient, which is known only once the key is
+	if st.LastAcceptance != nil {
+		row := &wire.IdentityRow{Machine: st.LastAcceptance.MachineID, ConfirmedAt: wire.Time{Time: st.LastAcceptance.ConfirmedAt}, AgeS: time.Since(st.LastAcceptance.ConfirmedAt).Seconds()}
+		row.FirstCheck = !a.stoppedByUser.Load() // the socket can open before the loop exists
 		if l := a.checkInLoop.Load(); l != nil {
-			row.FirstCheck = l.IsStarting() // before Fresh, because the check-in can end in between
+			row.FirstCheck = l.IsFirstCheckInPending() // before Fresh, because the check-in can end in between
 			row.Fresh = l.HasRecentCheckIn()
 			if age, ok := l.LastAcceptedAge(); ok {
 				row.AgeS = age.Seconds()
@@ -197,7 +197,7 @@ func (a *Agent) Identity() wire.Identity {
 // Status returns the response to GET /v1/status.
 func (a *Agent) Status() wire.AgentStatus {
 	st := a.credentials.Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", StopLatched: a.stopLatched.Load(), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", StopLatched: a.stoppedByUser.Load(), Machine: st.MachineID,
 		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.startedAt), Plane: st.PlaneURL, Credential: st.State,
 		Generation: st.Generation, Sessions: a.sessions.RunningCount(), Draining: a.draining.Load(),
 		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
@@ -207,7 +207,7 @@ func (a *Agent) Status() wire.AgentStatus {
 	}
 
 	cert := a.certs.Status()
-	s.CredentialKind = cert.Kind
+	s.CredentialKind = cert.CredentialKind
 	if cert.Expires != nil {
 		s.ExpiresAt = wire.TimeOf(*cert.Expires)
 	}
@@ -223,10 +223,10 @@ func (a *Agent) Status() wire.AgentStatus {
 		s.Artifact = id
 	}
 
-	s.Blockers, s.Probed = a.probes.Blockers()
-	s.FailedProbes = a.probes.FailedProbes()
+	s.Blockers, s.Probed = a.readinessProbes.Blockers()
+	s.FailedProbes = a.readinessProbes.FailedProbes()
 	if l := a.checkInLoop.Load(); l != nil {
-		s.LastCheck = l.Status()
+		s.LastCheck = l.LastResult()
 	}
 
 	if now, known := a.planeTime(); known {
@@ -241,11 +241,11 @@ func (a *Agent) Status() wire.AgentStatus {
 func (a *Agent) Stop(reason string) error {
 	if reason != wire.ReasonPerson {
 		a.mu.Lock()
-		a.stopReason, a.stopReasonExpiry = reason, time.Now().Add(stopReasonLifetime)
+		a.pendingStopReason, a.stopReasonExpiry = reason, time.Now().Add(stopReasonLifetime)
 		a.mu.Unlock()
 		return nil
 	}
-	if err := stopfile.Stop(a.Dirs).Set(); err != nil {
+	if err := stopfile.StopLatch(a.Dirs).Set(); err != nil {
 		return err
 	}
 	a.stopIfLatched()
@@ -254,9 +254,9 @@ func (a *Agent) Stop(reason string) error {
 
 // stopIfLatched stops the agent if the latch exists.
 func (a *Agent) stopIfLatched() {
-	if stopfile.Stop(a.Dirs).IsSet() && !a.stopLatched.Swap(true) {
+	if stopfile.StopLatch(a.Dirs).IsSet() && !a.stoppedByUser.Swap(true) {
 		a.Log.Info("a person stopped this agent")
-		a.sendAction(action{kind: actionStop, reason: wire.ReasonPerson})
+		a.sendAction(lifecycleAction{kind: actionStop, reason: wire.ReasonPerson})
 	}
 }
 
@@ -265,13 +265,13 @@ func (a *Agent) announcedStopReason() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if time.Now().Before(a.stopReasonExpiry) {
-		return a.stopReason
+		return a.pendingStopReason
 	}
 	return ""
 }
 
-// restartReason returns the reason that is reported to the plane before a restart.
-func (a *Agent) restartReason() string {
+// reasonForRestart returns the reason that is reported to the plane before a restart.
+func (a *Agent) reasonForRestart() string {
 	if reason := a.announcedStopReason(); reason != "" {
 		return reason
 	}
@@ -287,7 +287,7 @@ func (a *Agent) signalStopReason() string {
 	if reason := a.announcedStopReason(); reason != "" {
 		return reason
 	}
-	if stopfile.Stop(a.Dirs).IsSet() { // `agentd stop` creates the latch before the service manager sends the signal
+	if stopfile.StopLatch(a.Dirs).IsSet() { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
 	}
 	if hostshutdown.IsRebooting() {
@@ -298,31 +298,31 @@ func (a *Agent) signalStopReason() string {
 
 // Start removes the latch and starts the check-ins again.
 func (a *Agent) Start() error {
-	if err := stopfile.Stop(a.Dirs).Clear(); err != nil {
+	if err := stopfile.StopLatch(a.Dirs).Clear(); err != nil {
 		return err
 	}
-	a.sendAction(action{kind: actionStart})
+	a.sendAction(lifecycleAction{kind: actionStart})
 	return nil
 }
 
 // Restart makes agentd re-execute itself as the version that the `current` symlink points to.
 func (a *Agent) Restart() error {
-	a.sendAction(action{kind: actionRestart, reason: a.restartReason()})
+	a.sendAction(lifecycleAction{kind: actionRestart, reason: a.reasonForRestart()})
 	return nil
 }
 
-// Trial is a new version to try. agentd rolls back to the old version unless the plane answers a check-in from the
+// UpdateTrial is a new version to try. agentd rolls back to the old version unless the plane answers a check-in from the
 // new one in time.
-type Trial struct {
-	Artifact string
-	Timeout  time.Duration // time limit for the first answered check-in; 0 means the default
+type UpdateTrial struct {
+	ArtifactID     string
+	CheckInTimeout time.Duration // time limit for the first answered check-in; 0 means the default
 }
 
 var artifactIDPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// Update makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
+// StartUpdateTrial makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
 // the old version until the plane has answered a check-in from the new one.
-func (a *Agent) Update(artifact string, timeout time.Duration) error {
+func (a *Agent) StartUpdateTrial(artifact string, timeout time.Duration) error {
 	if !artifactIDPattern.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
 	}
@@ -332,27 +332,27 @@ func (a *Agent) Update(artifact string, timeout time.Duration) error {
 		return fmt.Errorf("version %s is not installed on this machine", artifact[:12])
 	}
 
-	if err := a.canFinishOrders(artifact); err != nil {
+	if err := a.checkVersionCanResume(artifact); err != nil {
 		return err
 	}
 
-	a.sendAction(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, timeout}})
+	a.sendAction(lifecycleAction{kind: actionRestart, reason: wire.ReasonUpdate, updateTrial: UpdateTrial{artifact, timeout}})
 	return nil
 }
 
-func (a *Agent) sendAction(next action) {
+func (a *Agent) sendAction(next lifecycleAction) {
 	select {
-	case a.actions <- next:
+	case a.lifecycleActions <- next:
 	default: // the main loop is exiting already
 	}
 }
 
-// Drain(true) makes this machine refuse new sessions. Drain(false) makes it accept them again. The
+// SetDraining(true) makes this machine refuse new sessions. SetDraining(false) makes it accept them again. The
 // setting survives a restart.
-func (a *Agent) Drain(on bool) error {
-	change := stopfile.Drain(a.Dirs).Clear
+func (a *Agent) SetDraining(on bool) error {
+	change := stopfile.DrainLatch(a.Dirs).Clear
 	if on {
-		change = stopfile.Drain(a.Dirs).Set
+		change = stopfile.DrainLatch(a.Dirs).Set
 	}
 
 	if err := change(); err != nil {
@@ -362,53 +362,53 @@ func (a *Agent) Drain(on bool) error {
 		a.Log.Info("changed the drain setting", "on", on)
 	}
 
-	a.probes.RecheckOwn()
+	a.readinessProbes.RecheckAgentBlockers()
 	return nil
 }
 
 // Draining reports whether the machine refuses new sessions.
 func (a *Agent) Draining() bool { return a.draining.Load() }
 
-// Probe runs the probes and waits for them. It then triggers a check-in to send the results to the plane.
-func (a *Agent) Probe(ctx context.Context) error {
+// RunProbes runs the probes and waits for them. It then triggers a check-in to send the results to the plane.
+func (a *Agent) RunProbes(ctx context.Context) error {
 	defer a.checkInSoon()
-	return a.probeNow(ctx)
+	return a.runChecksAndProbes(ctx)
 }
 
-// Reload rereads the credential files and the proxy setting, and then triggers a check-in.
-func (a *Agent) Reload() {
+// ReloadCredentialsAndProxy rereads the credential files and the proxy setting, and then triggers a check-in.
+func (a *Agent) ReloadCredentialsAndProxy() {
 	if a.isDataDirReplaced() {
-		a.sendAction(action{kind: actionExit})
+		a.sendAction(lifecycleAction{kind: actionExitReplaced})
 		return
 	}
 
 	a.repairFiles()
 	a.loadProxy()
-	a.proxyWatch.Reset()
+	a.proxyWatch.RetestNow()
 	a.credentials.Reload()
-	if a.releases.ForgetFormer(a.credentials.Machine()) {
-		a.health.RunSoon()
+	if a.releases.ForgetFormerIDVersions(a.credentials.MachineID()) {
+		a.healthChecks.RunSoon()
 	}
 
 	a.certs.Reload()
-	a.Log.Info("the credential files were read again", "machine", a.credentials.Machine())
-	a.probes.RecheckOwn()
+	a.Log.Info("the credential files were read again", "machine", a.credentials.MachineID())
+	a.readinessProbes.RecheckAgentBlockers()
 	if l := a.checkInLoop.Load(); l != nil {
-		l.Reload()
+		l.NotifyReloaded()
 	}
 }
 
-// Refresh rereads the signers and the next proxy setting, and then triggers a check-in. Unlike Reload, it keeps the
+// ReloadKeepingConnection rereads the signers and the next proxy setting, and then triggers a check-in. Unlike ReloadCredentialsAndProxy, it keeps the
 // connection to the plane, which a proxy with a new password would not let the agent reopen.
-func (a *Agent) Refresh() {
+func (a *Agent) ReloadKeepingConnection() {
 	a.repairFiles()
-	a.proxyWatch.Reset()
-	a.probes.RecheckOwn()
+	a.proxyWatch.RetestNow()
+	a.readinessProbes.RecheckAgentBlockers()
 	a.checkInSoon()
 }
 
 // idlesWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
 // would restart it if it exited.
 func (a *Agent) idlesWhenStopped() bool {
-	return a.serviceRecord.StayWhenStopped || stopfile.Stop(a.Dirs).Temporary()
+	return a.serviceRecord.StayWhenStopped || stopfile.StopLatch(a.Dirs).Temporary()
 }

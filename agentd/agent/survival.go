@@ -28,26 +28,26 @@ const reprobeTimeout = 5 * time.Second
 // logoutWarning returns a warning if sessions stop at the account's last logout, or "".
 func (a *Agent) logoutWarning(ctx context.Context) string {
 	// Without lingering, the agent has often just started with this login. The user may also have just run the remedy.
-	if mayBeFixed := a.logoutBlocker() != nil && a.hasLingering(); mayBeFixed || a.mayLackLingering() {
+	if mayBeFixed := a.stopsAtLogoutBlocker() != nil && a.hasLingering(); mayBeFixed || a.mayLackLingering() {
 		ctx, cancel := context.WithTimeout(ctx, reprobeTimeout)
 		defer cancel()
-		a.probeNow(ctx) // after a failure, the previous result counts
+		a.runChecksAndProbes(ctx) // after a failure, the previous result counts
 	}
-	b := a.logoutBlocker()
+	b := a.stopsAtLogoutBlocker()
 	if b == nil {
 		return ""
 	}
 	return "this session will stop when the account logs out (" + b.Code + "); the machine suggests: " + b.Remedy
 }
 
-func (a *Agent) logoutBlocker() *wire.Blocker {
-	blockers, _ := a.probes.Blockers()
+func (a *Agent) stopsAtLogoutBlocker() *wire.Blocker {
+	blockers, _ := a.readinessProbes.Blockers()
 	return cmp.Or(wire.FindBlocker(blockers, wire.CodeLingerDisabled), wire.FindBlocker(blockers, wire.CodeLoginBound))
 }
 
 // mayLackLingering is a cheap test that spares other machines the wait for the first run of the probes.
 func (a *Agent) mayLackLingering() bool {
-	_, probed := a.probes.Blockers()
+	_, probed := a.readinessProbes.Blockers()
 	if probed || a.serviceRecord.Scope != agentpath.ScopeUser || !slices.Contains(a.serviceRecord.Needs, needLinger) {
 		return false
 	}
@@ -59,12 +59,12 @@ func (a *Agent) hasLingering() bool {
 	return err == nil
 }
 
-// recordUnattendedStart notes that this boot started the agent without a user's help. Call it before countBoot.
+// recordUnattendedStart notes that this boot started the agent without a user's help. Call it before recordBoot.
 func (a *Agent) recordUnattendedStart() {
 	boot := hostshutdown.BootID()
-	count, last := readBoots(a.Dirs.Data)
+	count, last := readBootCount(a.Dirs.Data)
 	isFirstOfBoot := count > 0 && last != boot
-	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.CanStartUnattended() {
+	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.MayBeUnattendedStart() {
 		return
 	}
 	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), []byte(boot), 0o600); err != nil {
@@ -74,7 +74,7 @@ func (a *Agent) recordUnattendedStart() {
 
 // wouldStayDownAfterReboot reports whether the agent would stay down after a reboot.
 func (a *Agent) wouldStayDownAfterReboot() bool {
-	blockers, _ := a.probes.Blockers()
+	blockers, _ := a.readinessProbes.Blockers()
 	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), 256)
 	return staysDownAfterReboot(blockers, a.serviceRecord.Needs, err == nil && string(boot) == hostshutdown.BootID())
 }

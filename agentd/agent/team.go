@@ -15,11 +15,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// teamListApplier returns the function for order.Gate.ApplyMemberLists.
-func (a *Agent) teamListApplier(ctx context.Context) func([]byte, func() bool) error {
+// memberListApplier returns the function for order.Gate.ApplyMemberLists.
+func (a *Agent) memberListApplier(ctx context.Context) func([]byte, func() bool) error {
 	logins := func(list signerfile.TeamList) error {
 		return reserve.RetryFreeingSlots(a.Dirs.Data, func() error {
-			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), authorizedkeys.ListToSync(a.Dirs.Data, list))
+			_, err := authorizedkeys.SyncTeamBlock(authorizedkeys.Path(a.Account.Home), authorizedkeys.AdjustListForSudo(a.Dirs.Data, list))
 			return err
 		})
 	}
@@ -30,20 +30,20 @@ func (a *Agent) teamListApplier(ctx context.Context) func([]byte, func() bool) e
 			return nil
 		}
 		if err != nil {
-			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderUnreadable}
+			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderUnreadable}
 		}
 
-		before, _ := signers.ListReadable(a.Dirs.Data) // findings reports an error
-		changed, err := signers.ApplyDelivery(ctx, a.Dirs.Data, signers.Delivery{Update: update, IsFromFullSigner: byFullSigner, UpdateLogins: logins})
+		before, _ := signers.ListReadable(a.Dirs.Data) // detectOwnBlockers reports an error
+		changed, err := signers.ApplyDelivery(ctx, a.Dirs.Data, signers.TeamListDelivery{Update: update, IsFromFullSigner: byFullSigner, UpdateAuthorizedKeys: logins})
 		if changed {
 			after, _ := signers.ListReadable(a.Dirs.Data)
 			list := wire.Actor{Name: "team list " + update.Head.Short(), Source: wire.SourceSignature}
 			a.sessions.Activity.AddSignerChanges(activitylog.WithActor(ctx, list), before, after)
 			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
-			a.readSigners() // findings reports an error
+			a.refreshSignerReport() // detectOwnBlockers reports an error
 		}
 		if errors.Is(err, teamlist.ErrGap) {
-			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderListsMissing}
+			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderListsMissing}
 		}
 		if err != nil { // the order goes on, because it may repair the disk; the next one brings the lists again
 			a.Log.Warn("cannot apply the team's lists", "error", err)
@@ -53,14 +53,14 @@ func (a *Agent) teamListApplier(ctx context.Context) func([]byte, func() bool) e
 	}
 }
 
-// ReportSigners returns what a check-in says about the signers in a data directory. In a team, it adds the list and signs
+// BuildSignerReport returns what a check-in says about the signers in a data directory. In a team, it adds the list and signs
 // both (R49). With an error, the report is incomplete. signingKey can return nil.
-func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key) ([]string, *wire.SignerKinds, error) {
+func BuildSignerReport(data, home, machine string, signingKey func() *machinekey.Key) ([]string, *wire.SignerKinds, error) {
 	keys, unreadable := signers.List(data)
-	fingerprints, kinds := signers.Report(keys)
+	fingerprints, kinds := signers.SummarizeForCheckIn(keys)
 	kinds.Incomplete = kinds.Incomplete || unreadable != nil
 
-	inForce := signers.ReadChain(data)
+	inForce := signers.ReadTeamChain(data)
 	if inForce == nil {
 		return fingerprints, kinds, unreadable
 	}
@@ -70,7 +70,7 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 		former = append(former, f.Fingerprint)
 	}
 
-	logins, err := authorizedkeys.FindKeys(authorizedkeys.Path(home), former)
+	logins, err := authorizedkeys.PresentFingerprints(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
 	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.TeamDigest()), ListDigest: string(inForce.Head.Digest), Number: inForce.Head.Number,
 		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}

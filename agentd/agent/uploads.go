@@ -13,35 +13,35 @@ import (
 
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
-	route := routeToDepot(a.credentials, a.proxy.Load().Setting, a.clockLag)
-	route.PortHistory = &a.depotPorts
+	route := routeToDepot(a.credentials, a.proxy.Load().Setting, a.clockLagBehindPlane)
+	route.PortHistory = &a.depotPortHistory
 	return route
 }
 
 func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() time.Duration) depot.Route {
 	route := depot.Route{Proxy: via, ClockLag: clockLag}
-	if p, _ := store.Plane(); p != nil {
+	if p, _ := store.PlaneAndGate(); p != nil {
 		route.ProxyRoots = p.RootsPEM
 	}
 	return route
 }
 
-func (a *Agent) dialDepot(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
+func (a *Agent) newDepotUploader(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
 	route := a.depotRoute()
 	route.CurrentProxy = func() proxy.Setting { return a.proxy.Load().Setting }
 	route.SaveTraffic = stuck // the watcher still probes both ports, at a rate that R45 allows
-	return reportingWriter{depot.NewWriter(grant, route), func(err error) {
+	return reportingDepotWriter{depot.NewWriter(grant, route), func(err error) {
 		a.depotWatch.RecordResult(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
 	}}
 }
 
-// reportingWriter reports the result of each upload.
-type reportingWriter struct {
+// reportingDepotWriter reports the result of each upload.
+type reportingDepotWriter struct {
 	*depot.Writer
 	onResult func(error)
 }
 
-func (w reportingWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
+func (w reportingDepotWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
 	err := w.Writer.Put(ctx, o, data)
 	w.onResult(err)
 	return err
@@ -51,7 +51,7 @@ func (a *Agent) setUpDepotWatch() {
 	a.depotWatch.Probe = func(ctx context.Context, at depot.Location) error { return reachDepot(ctx, at, a.depotRoute()) }
 	a.depotWatch.CheckedInSince = a.checkedInSince
 	a.depotWatch.OnWarningChange = func() {
-		a.probes.RecheckOwn()
+		a.readinessProbes.RecheckAgentBlockers()
 		a.proxyWatch.ReportFailure()
 	}
 	a.depotWatch.Init()
@@ -59,7 +59,7 @@ func (a *Agent) setUpDepotWatch() {
 
 func (a *Agent) checkedInSince(t time.Time) bool {
 	loop := a.checkInLoop.Load()
-	if loop == nil || a.stopLatched.Load() {
+	if loop == nil || a.stoppedByUser.Load() {
 		return false
 	}
 	age, answered := loop.LastAcceptedAge()

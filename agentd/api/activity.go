@@ -12,9 +12,9 @@ import (
 // maxTargetBytes limits a path or port in the activity record, in bytes.
 const maxTargetBytes = 4 << 10
 
-// actorFor returns the person for a new token. A relay and the gateway set their headers themselves, and override what the
+// actorForNewToken returns the person for a new token. A relay and the gateway set their headers themselves, and override what the
 // client has stated. Only root can state that a name comes from sudo.
-func (s *Server) actorFor(r *http.Request, stated wire.Actor) wire.Actor {
+func (s *Server) actorForNewToken(r *http.Request, stated wire.Actor) wire.Actor {
 	if relay := r.Header.Get(wire.HeaderRelay); relay != "" {
 		by, _ := s.Sessions.StartedBy(relay)
 		return by
@@ -41,13 +41,13 @@ func newActivity(kind, verb, target string) wire.Activity {
 
 // recordActivity records an operation with its result.
 func (s *Server) recordActivity(r *http.Request, a wire.Activity, err error) {
-	a.Result = activitylog.Result(err == nil)
+	a.Result = activitylog.ResultText(err == nil)
 	s.Sessions.Activity.Add(r.Context(), a)
 }
 
 // recordUnlessRecent is like recordActivity, for an operation that clients repeat by themselves.
 func (s *Server) recordUnlessRecent(r *http.Request, a wire.Activity, err error) {
-	a.Result = activitylog.Result(err == nil)
+	a.Result = activitylog.ResultText(err == nil)
 	s.Sessions.Activity.AddUnlessRecent(r.Context(), a)
 }
 
@@ -63,7 +63,7 @@ func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "since must be an RFC 3339 timestamp")
 	}
-	s.Sessions.RecordEnds()
+	s.Sessions.LogMissingEndActivity()
 	w.Header().Set("Content-Type", "application/jsonl")
 	return s.Sessions.Activity.WriteSince(w, since) // after the first line, the client finds the error as the last one
 }

@@ -64,20 +64,20 @@ type Agent interface {
 	Stop(reason string) error
 	Start() error
 	Restart() error
-	Update(artifact string, timeout time.Duration) error
-	Drain(on bool) error
+	StartUpdateTrial(artifact string, timeout time.Duration) error
+	SetDraining(on bool) error
 	Draining() bool
-	Probe(ctx context.Context) error
-	HealthChecks() wire.HealthChecks
-	// PickUpOrders asks the plane for orders now. It returns the session of the named order, or "".
-	PickUpOrders(ctx context.Context, order string) (session string)
-	// CancelOrder keeps an order from starting: see wire.OrderCancel.
-	CancelOrder(order string, at time.Time) error
-	// Reach returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
-	Reach(ctx context.Context, to wire.OrderReach) error
-	Reload()
-	// Refresh is like Reload for changes that do not affect the connection to the plane, which stays open.
-	Refresh()
+	RunProbes(ctx context.Context) error
+	HealthCheckResults() wire.HealthChecks
+	// ClaimOrdersNow asks the plane for orders now. It returns the session of the named order, or "".
+	ClaimOrdersNow(ctx context.Context, order string) (session string)
+	// PreventOrderStart keeps an order from starting: see wire.OrderCancel.
+	PreventOrderStart(order string, at time.Time) error
+	// VerifyReachable returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
+	VerifyReachable(ctx context.Context, to wire.OrderReach) error
+	ReloadCredentialsAndProxy()
+	// ReloadKeepingConnection is like ReloadCredentialsAndProxy for changes that do not affect the connection to the plane, which stays open.
+	ReloadKeepingConnection()
 }
 
 // Server serves both sockets and the loopback port.
@@ -90,16 +90,16 @@ type Server struct {
 	Workspaces *workspace.Manager
 	LogFile    *logfile.File // served by the logs route
 	Logger     hclog.Logger
-	// IsRestartingForGroups reports whether agentd is about to restart to pick up the account's new groups (see
-	// agent.Agent.IsRestartingForGroups). It can be nil.
-	IsRestartingForGroups func(ctx context.Context, ask bool) bool
-	// SessionWarning returns the text of wire.HeaderWarning, or "". It can be nil.
-	SessionWarning func(ctx context.Context) string
+	// RestartIfGroupsChanged reports whether agentd is about to restart to pick up the account's new groups (see
+	// agent.Agent.RestartIfGroupsChanged). It can be nil.
+	RestartIfGroupsChanged func(ctx context.Context, ask bool) bool
+	// LogoutWarning returns the text of wire.HeaderWarning, or "". It can be nil.
+	LogoutWarning func(ctx context.Context) string
 
 	openForwards     atomic.Int32 // open forwarded connections
-	fileCalls        fileCallSet
+	fileRequests     fileRequestSet
 	copies           copyRegistry
-	sshAgents        sshagent.Sockets
+	sshAgentSockets  sshagent.Sockets
 	reverseListeners reverse.Set
 }
 
@@ -114,75 +114,75 @@ const (
 )
 
 type route struct {
-	method, path string
-	access       access
-	handle       func(s *Server, w http.ResponseWriter, r *http.Request) error
+	method, path  string
+	requiredToken requiredToken
+	handle        func(s *Server, w http.ResponseWriter, r *http.Request) error
 }
 
-// access says who is allowed to use a route.
-type access int
+// requiredToken says who is allowed to use a route.
+type requiredToken int
 
 const (
-	fullToken access = iota // needs a token that is not limited to a workspace
-	anyToken                // accepts workspace tokens too; the handler restricts them to their workspace
-	noToken                 // needs no token, because only this account can reach mint.sock
+	fullToken requiredToken = iota // needs a token that is not limited to a workspace
+	anyToken                       // accepts workspace tokens too; the handler restricts them to their workspace
+	noToken                        // needs no token, because only this account can reach mint.sock
 )
 
-// agentRoutes are the routes of agent.sock. File requests bypass this table; AgentServer dispatches them.
+// agentRoutes are the routes of agent.sock. File requests bypass this table; AgentSocketServer dispatches them.
 var agentRoutes = []route{
-	{"GET", wire.PathIdentity, anyToken, (*Server).identity},
-	{"GET", wire.PathStatus, anyToken, (*Server).status},
+	{"GET", wire.PathIdentity, anyToken, (*Server).serveIdentity},
+	{"GET", wire.PathStatus, anyToken, (*Server).serveStatus},
 	{"GET", wire.PathSessions, anyToken, (*Server).listSessions},
 	{"POST", wire.PathSessions, anyToken, (*Server).createSession},
 	{"GET", wire.PathSessions + "/{id}", anyToken, (*Server).showSession},
 	{"GET", wire.PathSessions + "/{id}/stream", anyToken, (*Server).streamSession},
 	{"POST", wire.PathSessions + "/{id}/signal", anyToken, (*Server).signalSession},
 	{"GET", wire.PathSessions + "/{id}" + wire.PathSSHAgent, fullToken, (*Server).forwardSSHAgent},
-	{"GET", wire.PathForward, anyToken, (*Server).forward},
+	{"GET", wire.PathForward, anyToken, (*Server).serveForward},
 	{"GET", wire.PathReverse + "/{id}", fullToken, (*Server).listenReverse},
 	{"GET", wire.PathReverse + "/{id}" + wire.PathAccept, fullToken, (*Server).acceptReverse},
-	{"POST", wire.PathTree, anyToken, (*Server).serveTree},
+	{"POST", wire.PathTree, anyToken, (*Server).dispatchCopyRequest},
 	{"GET", wire.PathWorkspaces, fullToken, (*Server).listWorkspaces},
 	{"POST", wire.PathWorkspaces, fullToken, (*Server).createWorkspace},
 	{"GET", wire.PathWorkspaces + "/{name}", anyToken, (*Server).showWorkspace},
 	{"DELETE", wire.PathWorkspaces + "/{name}", fullToken, (*Server).removeWorkspace},
 	{"POST", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceCleanup, fullToken, (*Server).cleanWorkspace},
-	{"GET", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceUnsaved, fullToken, (*Server).unsavedInWorkspace},
-	{"GET", wire.PathWatch, anyToken, (*Server).watch},
+	{"GET", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceUnsaved, fullToken, (*Server).listUnsavedWork},
+	{"GET", wire.PathWatch, anyToken, (*Server).serveWatch},
 	{"GET", wire.PathActivity, fullToken, (*Server).listActivity},
-	{"GET", wire.PathLogs, fullToken, (*Server).logs},
-	{"POST", wire.PathStop, fullToken, (*Server).stop},
-	{"POST", wire.PathStart, fullToken, (*Server).start},
-	{"POST", wire.PathRestart, fullToken, (*Server).restart},
-	{"POST", wire.PathUpdate, fullToken, (*Server).update},
+	{"GET", wire.PathLogs, fullToken, (*Server).serveLogs},
+	{"POST", wire.PathStop, fullToken, (*Server).serveStop},
+	{"POST", wire.PathStart, fullToken, (*Server).serveStart},
+	{"POST", wire.PathRestart, fullToken, (*Server).serveRestart},
+	{"POST", wire.PathUpdate, fullToken, (*Server).serveUpdate},
 	{"POST", wire.PathDrain, fullToken, (*Server).drain},
 	{"POST", wire.PathUndrain, fullToken, (*Server).undrain},
-	{"POST", wire.PathProbe, fullToken, (*Server).probe},
-	{"GET", wire.PathHealthChecks, fullToken, (*Server).healthChecks},
-	{"POST", wire.PathOrderPickup, fullToken, (*Server).pickUpOrders},
-	{"POST", wire.PathOrderCancel, fullToken, (*Server).cancelOrder},
+	{"POST", wire.PathProbe, fullToken, (*Server).serveProbe},
+	{"GET", wire.PathHealthChecks, fullToken, (*Server).serveHealthResults},
+	{"POST", wire.PathOrderPickup, fullToken, (*Server).claimOrdersNow},
+	{"POST", wire.PathOrderCancel, fullToken, (*Server).preventOrderStart},
 }
 
 // mintRoutes are the routes of mint.sock.
 var mintRoutes = []route{
 	{"POST", wire.PathTokens, noToken, (*Server).mintToken},
-	{"DELETE", wire.PathTokens, noToken, (*Server).revokeTokens},
-	{"GET", wire.PathIdentity, noToken, (*Server).identity},
-	{"GET", wire.PathStatus, noToken, (*Server).status},
-	{"POST", wire.PathStop, noToken, (*Server).stop},
-	{"POST", wire.PathStart, noToken, (*Server).start},
-	{"POST", wire.PathRestart, noToken, (*Server).restart},
-	{"POST", wire.PathReload, noToken, (*Server).reload},
-	{"POST", wire.PathProbe, noToken, (*Server).probe},
-	{"GET", wire.PathHealthChecks, noToken, (*Server).healthChecks},
-	{"POST", wire.PathOrderReach, noToken, (*Server).reachAfresh},
+	{"DELETE", wire.PathTokens, noToken, (*Server).revokeAllTokens},
+	{"GET", wire.PathIdentity, noToken, (*Server).serveIdentity},
+	{"GET", wire.PathStatus, noToken, (*Server).serveStatus},
+	{"POST", wire.PathStop, noToken, (*Server).serveStop},
+	{"POST", wire.PathStart, noToken, (*Server).serveStart},
+	{"POST", wire.PathRestart, noToken, (*Server).serveRestart},
+	{"POST", wire.PathReload, noToken, (*Server).serveReload},
+	{"POST", wire.PathProbe, noToken, (*Server).serveProbe},
+	{"GET", wire.PathHealthChecks, noToken, (*Server).serveHealthResults},
+	{"POST", wire.PathOrderReach, noToken, (*Server).verifyReachable},
 }
 
 func (s *Server) mux(routes []route) http.Handler {
 	mux := http.NewServeMux()
 	inWorkspace := map[string]bool{}
 	for _, rt := range routes {
-		inWorkspace[rt.method+" "+rt.path] = rt.access == anyToken
+		inWorkspace[rt.method+" "+rt.path] = rt.requiredToken == anyToken
 		mux.HandleFunc(rt.method+" "+rt.path, func(w http.ResponseWriter, r *http.Request) {
 			if err := rt.handle(s, w, r); err != nil {
 				writeError(w, err)
@@ -193,12 +193,12 @@ func (s *Server) mux(routes []route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, pattern := mux.Handler(r)
 		if scope := workspaceScopeOf(r); scope != "" && !inWorkspace[pattern] {
-			writeError(w, scopeError(scope))
+			writeError(w, outOfScopeError(scope))
 			return
 		}
 
 		if pattern == "" {
-			if _, p := mux.Handler(&http.Request{Method: otherMethod(r.Method), URL: r.URL, Host: r.Host}); p != "" {
+			if _, p := mux.Handler(&http.Request{Method: swapGetAndPost(r.Method), URL: r.URL, Host: r.Host}); p != "" {
 				writeError(w, newStatusError(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method))
 				return
 			}
@@ -211,7 +211,7 @@ func (s *Server) mux(routes []route) http.Handler {
 	})
 }
 
-func otherMethod(method string) string {
+func swapGetAndPost(method string) string {
 	if method == "GET" {
 		return "POST"
 	}
@@ -229,25 +229,25 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
 		// refuse the token now, so that the client asks for a new one.
-		if !valid || !loopback.Admit(r) || s.isRestartingForGroups(r, false) {
+		if !valid || !loopback.Admit(r) || s.restartIfGroupsChanged(r, false) {
 			writeError(w, newStatusError(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
 
-		ctx := session.WithRelay(login.NewContext(r.Context(), grant.Login), grant.RelaySession)
-		ctx = activitylog.WithActor(ctx, grant.By)
-		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
+		ctx := session.WithRelaySessionID(login.NewContext(r.Context(), grant.LoginEnv), grant.RelaySessionID)
+		ctx = activitylog.WithActor(ctx, grant.MintedBy)
+		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Workspace))
 	})
 }
 
-func (s *Server) isRestartingForGroups(r *http.Request, ask bool) bool {
-	return s.IsRestartingForGroups != nil && s.IsRestartingForGroups(r.Context(), ask)
+func (s *Server) restartIfGroupsChanged(r *http.Request, ask bool) bool {
+	return s.RestartIfGroupsChanged != nil && s.RestartIfGroupsChanged(r.Context(), ask)
 }
 
-// AgentServer returns the server for agent.sock. The server requires a listener created by Listen.
-func (s *Server) AgentServer() *HTTP {
+// AgentSocketServer returns the server for agent.sock. The server requires a listener created by Listen.
+func (s *Server) AgentSocketServer() *HTTP {
 	rest := s.mux(agentRoutes)
-	srv := s.newHTTPServer(s.authenticate(limitConns(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	srv := s.newHTTPServer(s.authenticate(rejectExcessConns(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), wire.PathFiles) {
 			if err := s.serveFiles(w, r); err != nil {
 				writeError(w, err)
@@ -274,8 +274,10 @@ func (s *Server) AgentServer() *HTTP {
 // server shuts down.
 type shutdownKey struct{}
 
-// MintServer returns the server for mint.sock.
-func (s *Server) MintServer() *HTTP { return s.newHTTPServer(limitConns(s.mux(mintRoutes))) }
+// MintSocketServer returns the server for mint.sock.
+func (s *Server) MintSocketServer() *HTTP {
+	return s.newHTTPServer(rejectExcessConns(s.mux(mintRoutes)))
+}
 
 func (s *Server) newHTTPServer(h http.Handler) *HTTP {
 	return &HTTP{endStreams: func() {}, Server: &http.Server{
@@ -345,9 +347,9 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSONStatus(w, status, wire.Error{Error: d})
 }
 
-// readBody decodes a JSON body of limited size into v. It leaves v unchanged if the body is
+// decodeJSONBody decodes a JSON body of limited size into v. It leaves v unchanged if the body is
 // empty.
-func readBody(w http.ResponseWriter, r *http.Request, v any) error {
+func decodeJSONBody(w http.ResponseWriter, r *http.Request, v any) error {
 	http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	b, err := io.ReadAll(r.Body)
 	var long *http.MaxBytesError
@@ -377,7 +379,7 @@ func (s *Server) LoopbackServer() (*HTTP, error) {
 	if s.Tokens == nil {
 		return nil, errors.New("cannot listen on the loopback port: API tokens are not configured")
 	}
-	srv := s.AgentServer()
+	srv := s.AgentSocketServer()
 	loopback.Configure(srv.Server)
 	guarded := srv.ConnContext
 	srv.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return withConn(guarded(ctx, c), c) }

@@ -26,33 +26,33 @@ import (
 
 type fakeAgent struct{ stopped string }
 
-func (*fakeAgent) Identity() wire.Identity                      { return wire.Identity{Schema: wire.SchemaIdentity} }
-func (*fakeAgent) Status() wire.AgentStatus                     { return wire.AgentStatus{Schema: wire.SchemaAgent} }
-func (a *fakeAgent) Stop(reason string) error                   { a.stopped = reason; return nil }
-func (*fakeAgent) Start() error                                 { return nil }
-func (*fakeAgent) Restart() error                               { return nil }
-func (*fakeAgent) Update(string, time.Duration) error           { return nil }
-func (*fakeAgent) Drain(bool) error                             { return nil }
-func (*fakeAgent) Draining() bool                               { return false }
-func (*fakeAgent) HealthChecks() wire.HealthChecks              { return wire.HealthChecks{} }
-func (*fakeAgent) Probe(context.Context) error                  { return nil }
-func (*fakeAgent) Reach(context.Context, wire.OrderReach) error { return nil }
-func (*fakeAgent) CancelOrder(string, time.Time) error          { return nil }
-func (*fakeAgent) PickUpOrders(context.Context, string) string  { return "" }
-func (*fakeAgent) Refresh()                                     {}
-func (*fakeAgent) Reload()                                      {}
+func (*fakeAgent) Identity() wire.Identity                                { return wire.Identity{Schema: wire.SchemaIdentity} }
+func (*fakeAgent) Status() wire.AgentStatus                               { return wire.AgentStatus{Schema: wire.SchemaAgent} }
+func (a *fakeAgent) Stop(reason string) error                             { a.stopped = reason; return nil }
+func (*fakeAgent) Start() error                                           { return nil }
+func (*fakeAgent) Restart() error                                         { return nil }
+func (*fakeAgent) StartUpdateTrial(string, time.Duration) error           { return nil }
+func (*fakeAgent) SetDraining(bool) error                                 { return nil }
+func (*fakeAgent) Draining() bool                                         { return false }
+func (*fakeAgent) HealthCheckResults() wire.HealthChecks                  { return wire.HealthChecks{} }
+func (*fakeAgent) RunProbes(context.Context) error                        { return nil }
+func (*fakeAgent) VerifyReachable(context.Context, wire.OrderReach) error { return nil }
+func (*fakeAgent) PreventOrderStart(string, time.Time) error              { return nil }
+func (*fakeAgent) ClaimOrdersNow(context.Context, string) string          { return "" }
+func (*fakeAgent) ReloadKeepingConnection()                               {}
+func (*fakeAgent) ReloadCredentialsAndProxy()                             {}
 
 func newTestServer(t testing.TB) (*Server, *fakeAgent) {
 	a := &fakeAgent{}
 	dir := t.TempDir()
 	return &Server{Agent: a, Tokens: &token.Set{}, Watches: &watch.Set{}, LogFile: logfile.Open(filepath.Join(dir, "log")), Logger: hclog.NewNullLogger(),
-		Sessions: &session.Manager{Dir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: "/nonexistent", Getenv: func(string) string { return "" },
+		Sessions: &session.Manager{SessionsDir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: "/nonexistent", Getenv: func(string) string { return "" },
 			Account: account.Account{Home: "/"}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}}, a
 }
 
 func TestEveryAgentRouteNeedsToken(t *testing.T) { // R31
 	s, a := newTestServer(t)
-	h := s.AgentServer().Handler
+	h := s.AgentSocketServer().Handler
 	want := ""
 	for _, rt := range append(agentRoutes, route{"GET", "/nothing", fullToken, nil}, route{"PATCH", "/v1/status", fullToken, nil}) {
 		for _, auth := range []string{"", "Bearer", "Bearer ", "Bearer fa_x", "Basic x"} {
@@ -129,7 +129,7 @@ func FuzzSessionRequest(f *testing.F) {
 			t.Fatalf("got status %d, body %s; want an error status with a JSON error code", w.Code, w.Body)
 		}
 
-		if entries, _ := os.ReadDir(s.Sessions.Dir); len(entries) > 0 {
+		if entries, _ := os.ReadDir(s.Sessions.SessionsDir); len(entries) > 0 {
 			t.Fatal("a session that did not start left a directory")
 		}
 	})
@@ -149,7 +149,7 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 	}
 
 	ended := make(chan struct{})
-	const most = maxConns + extraConns
+	const most = maxConns + overflowConns
 	full := make(chan struct{}, most)
 
 	go func() {

@@ -22,22 +22,22 @@ type socketConn interface {
 	File() (*os.File, error)
 }
 
-// slotConn is a connection that occupies one of the listener's slots while it is open. If nothing has been read
+// limitedConn is a connection that occupies one of the listener's slots while it is open. If nothing has been read
 // from the connection, it can be handed over to the restarted agentd.
-type slotConn struct {
+type limitedConn struct {
 	socketConn
 	listener  *Listener
 	closeOnce sync.Once
 
-	mu           sync.Mutex
-	slot         chan struct{}
-	hasRead      bool
-	state        http.ConnState
-	handingOver  bool
-	readDeadline time.Time
+	mu            sync.Mutex
+	heldSemaphore chan struct{}
+	hasRead       bool
+	httpState     http.ConnState
+	handingOver   bool
+	readDeadline  time.Time
 }
 
-func (c *slotConn) Read(p []byte) (int, error) {
+func (c *limitedConn) Read(p []byte) (int, error) {
 	n, err := c.socketConn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
@@ -50,9 +50,9 @@ func (c *slotConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// handOver prepares to pass the connection to the restarted agentd. If nothing has been read yet, it interrupts
+// prepareHandover prepares to pass the connection to the restarted agentd. If nothing has been read yet, it interrupts
 // the pending read, so that the restarted agentd receives the whole request.
-func (c *slotConn) handOver() {
+func (c *limitedConn) prepareHandover() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.hasRead {
@@ -61,7 +61,7 @@ func (c *slotConn) handOver() {
 	}
 }
 
-func (c *slotConn) SetReadDeadline(t time.Time) error {
+func (c *limitedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.readDeadline = t; c.handingOver && !c.hasRead {
@@ -70,19 +70,19 @@ func (c *slotConn) SetReadDeadline(t time.Time) error {
 	return c.socketConn.SetReadDeadline(t)
 }
 
-func (c *slotConn) SetDeadline(t time.Time) error {
+func (c *limitedConn) SetDeadline(t time.Time) error {
 	if err := c.SetReadDeadline(t); err != nil {
 		return err
 	}
 	return c.socketConn.SetWriteDeadline(t)
 }
 
-func (c *slotConn) Close() error {
+func (c *limitedConn) Close() error {
 	c.closeOnce.Do(func() {
 		c.mu.Lock()
 		if c.handingOver && !c.hasRead {
 			if f, err := c.socketConn.File(); err == nil {
-				c.listener.addHandedOver(f)
+				c.listener.addHandoverFile(f)
 			}
 		}
 		c.mu.Unlock()
@@ -94,27 +94,27 @@ func (c *slotConn) Close() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 
-		<-c.slot
-		c.slot = nil
+		<-c.heldSemaphore
+		c.heldSemaphore = nil
 	})
 
 	return c.socketConn.Close()
 }
 
-// hasSlot reports whether the connection is within the maxConns limit. A connection that was accepted over the
-// limit (see extraConns) takes a regular slot now if one has become free.
-func (c *slotConn) hasSlot() bool {
+// ensureRegularSlot reports whether the connection is within the maxConns limit. A connection that was accepted over the
+// limit (see overflowConns) takes a regular slot now if one has become free.
+func (c *limitedConn) ensureRegularSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.slot != c.listener.extraSlots {
+	if c.heldSemaphore != c.listener.overflowSlots {
 		return true
 	}
 
 	select {
 	case c.listener.connSlots <- struct{}{}:
-		<-c.slot
-		c.slot = c.listener.connSlots
+		<-c.heldSemaphore
+		c.heldSemaphore = c.listener.connSlots
 		return true
 	default:
 		return false
@@ -131,10 +131,10 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// limitConns refuses requests on connections that exceed the maxConns limit.
-func limitConns(next http.Handler) http.Handler {
+// rejectExcessConns refuses requests on connections that exceed the maxConns limit.
+func rejectExcessConns(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connKey{}).(*slotConn); ok && !c.hasSlot() {
+		if c, ok := r.Context().Value(connKey{}).(*limitedConn); ok && !c.ensureRegularSlot() {
 			w.Header().Set("Connection", "close")
 			w.Header().Set("Retry-After", "5")
 			writeError(w, newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, fmt.Sprintf("too many connections to the agent (limit %d)", maxConns)))
@@ -149,19 +149,19 @@ func recordConnState(conn net.Conn, state http.ConnState) {
 	if guarded, ok := conn.(*loopback.Conn); ok {
 		conn = guarded.Stream
 	}
-	if c, ok := conn.(*slotConn); ok {
+	if c, ok := conn.(*limitedConn); ok {
 		c.mu.Lock()
-		c.state = state
+		c.httpState = state
 		c.mu.Unlock()
 	}
 }
 
-// isBusy reports whether a request is being read or answered. A new connection is busy too, because its first
+// isNewOrActive reports whether a request is being read or answered. A new connection is busy too, because its first
 // bytes may have just arrived. During a handover, a new connection stays busy until the old agentd closes it.
-func (c *slotConn) isBusy() bool {
+func (c *limitedConn) isNewOrActive() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.state == http.StateNew || c.state == http.StateActive
+	return c.httpState == http.StateNew || c.httpState == http.StateActive
 }
 
 // rawConn returns the underlying UNIX or TCP connection, so that io.Copy can use splice(2).
@@ -169,7 +169,7 @@ func rawConn(c net.Conn) net.Conn {
 	if guarded, ok := c.(*loopback.Conn); ok {
 		c = guarded.Stream
 	}
-	if s, ok := c.(*slotConn); ok {
+	if s, ok := c.(*limitedConn); ok {
 		return s.socketConn
 	}
 	return c

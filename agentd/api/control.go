@@ -14,19 +14,19 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func (s *Server) identity(w http.ResponseWriter, _ *http.Request) error {
+func (s *Server) serveIdentity(w http.ResponseWriter, _ *http.Request) error {
 	return writeJSON(w, s.Agent.Identity())
 }
 
-func (s *Server) status(w http.ResponseWriter, _ *http.Request) error {
+func (s *Server) serveStatus(w http.ResponseWriter, _ *http.Request) error {
 	st := s.Agent.Status()
-	st.Forwards, st.Copies, st.Workspaces = int(s.openForwards.Load()), s.copies.count()+s.fileCalls.count(), s.Workspaces.BusyCount()
+	st.Forwards, st.Copies, st.Workspaces = int(s.openForwards.Load()), s.copies.count()+s.fileRequests.count(), s.Workspaces.LockedCount()
 	return writeJSON(w, st)
 }
 
 func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 	var req wire.TokenMint
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
@@ -46,13 +46,13 @@ func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	if s.isRestartingForGroups(r, req.Login != nil) {
+	if s.restartIfGroupsChanged(r, req.Login != nil) {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
 
-	grant := token.Grant{Scope: req.Workspace, Login: req.Login, RelaySession: r.Header.Get(wire.HeaderRelay), By: s.actorFor(r, req.By)}
-	if grant.RelaySession != "" { // a relay has no SSH login, so it gets the one that orders have
-		grant.Login, _ = login.Load(s.Sessions.Dirs().Data) // the start of the relay has logged the error
+	grant := token.Grant{Workspace: req.Workspace, LoginEnv: req.Login, RelaySessionID: r.Header.Get(wire.HeaderRelay), MintedBy: s.actorForNewToken(r, req.By)}
+	if grant.RelaySessionID != "" { // a relay has no SSH login, so it gets the one that orders have
+		grant.LoginEnv, _ = login.Load(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}
 
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
@@ -61,13 +61,13 @@ func (s *Server) mintToken(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func (s *Server) revokeTokens(w http.ResponseWriter, _ *http.Request) error {
+func (s *Server) revokeAllTokens(w http.ResponseWriter, _ *http.Request) error {
 	return writeJSON(w, map[string]int{"revoked": s.Tokens.RevokeAll()})
 }
 
-func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveStop(w http.ResponseWriter, r *http.Request) error {
 	req := wire.StopRequest{Reason: wire.ReasonPerson}
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
@@ -77,53 +77,53 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
 
-	if session.RelayOf(r.Context()) != "" {
+	if session.RelaySessionID(r.Context()) != "" {
 		return newStatusError(http.StatusForbidden, wire.CodeForbidden,
 			"cannot stop the agent over a relayed connection, because there would be no way to start it again")
 	}
 	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry
-		s.Sessions.Activity.AddAgentAction(r.Context(), "stop")
+		s.Sessions.Activity.AddAgentStartOrStop(r.Context(), "stop")
 	}
 
-	return s.writeStatus(w, s.Agent.Stop(req.Reason))
+	return s.writeAgentStatus(w, s.Agent.Stop(req.Reason))
 }
 
-func (s *Server) start(w http.ResponseWriter, _ *http.Request) error {
-	return s.writeStatus(w, s.Agent.Start())
+func (s *Server) serveStart(w http.ResponseWriter, _ *http.Request) error {
+	return s.writeAgentStatus(w, s.Agent.Start())
 }
 
-func (s *Server) restart(w http.ResponseWriter, _ *http.Request) error {
-	return s.writeStatus(w, s.Agent.Restart())
+func (s *Server) serveRestart(w http.ResponseWriter, _ *http.Request) error {
+	return s.writeAgentStatus(w, s.Agent.Restart())
 }
 
 func (s *Server) drain(w http.ResponseWriter, _ *http.Request) error {
-	return s.writeStatus(w, s.Agent.Drain(true))
+	return s.writeAgentStatus(w, s.Agent.SetDraining(true))
 }
 
 func (s *Server) undrain(w http.ResponseWriter, _ *http.Request) error {
-	return s.writeStatus(w, s.Agent.Drain(false))
+	return s.writeAgentStatus(w, s.Agent.SetDraining(false))
 }
 
 // maxTrialTimeout is the longest time that a client can give a new version to prove that it works.
 const maxTrialTimeout = time.Hour
 
-// update switches to another installed version. It refuses while sessions are running or workspaces are being
+// serveUpdate switches to another installed version. It refuses while sessions are running or workspaces are being
 // prepared (R4), because such work may have begun since the client last asked for the status. A rollback
 // request sets `BesideSessions` to switch anyway.
-func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveUpdate(w http.ResponseWriter, r *http.Request) error {
 	var req wire.UpdateRequest
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 	if !(req.WithinS >= 0 && req.WithinS <= maxTrialTimeout.Seconds()) {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest,
 			fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrialTimeout))
 	}
-	if !req.BesideSessions && s.Sessions.RunningCount()+s.Workspaces.BusyCount() > 0 {
+	if !req.BesideSessions && s.Sessions.RunningCount()+s.Workspaces.LockedCount() > 0 {
 		return newStatusError(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")
 	}
 
-	err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
+	err := s.Agent.StartUpdateTrial(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
 	if why, refused := errors.AsType[*wire.Refusal](err); refused {
 		return newStatusError(http.StatusConflict, why.Code, err.Error())
 	}
@@ -134,22 +134,22 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, s.Agent.Status())
 }
 
-func (s *Server) probe(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveProbe(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), 90*time.Second)
 	defer cancel()
-	return s.writeStatus(w, s.Agent.Probe(ctx))
+	return s.writeAgentStatus(w, s.Agent.RunProbes(ctx))
 }
 
-func (s *Server) healthChecks(w http.ResponseWriter, _ *http.Request) error {
-	return writeJSON(w, s.Agent.HealthChecks())
+func (s *Server) serveHealthResults(w http.ResponseWriter, _ *http.Request) error {
+	return writeJSON(w, s.Agent.HealthCheckResults())
 }
 
 // pickupTimeout is how long a client waits for its order to start (see wire.OrderPickup).
 const pickupTimeout = 5 * time.Second
 
-func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) claimOrdersNow(w http.ResponseWriter, r *http.Request) error {
 	var req wire.OrderPickup
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 	if req.Order != "" && !wire.IsOrderID(req.Order) {
@@ -157,12 +157,12 @@ func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), pickupTimeout)
 	defer cancel()
-	return writeJSON(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
+	return writeJSON(w, wire.OrderPickedUp{Session: s.Agent.ClaimOrdersNow(ctx, req.Order)})
 }
 
-func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) preventOrderStart(w http.ResponseWriter, r *http.Request) error {
 	var req wire.OrderCancel
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
@@ -174,35 +174,35 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
 
-	if err := s.Agent.CancelOrder(req.Order, req.At.Time); err != nil {
+	if err := s.Agent.PreventOrderStart(req.Order, req.At.Time); err != nil {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
 
-	return s.writeStatus(w, nil)
+	return s.writeAgentStatus(w, nil)
 }
 
-func (s *Server) reachAfresh(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) verifyReachable(w http.ResponseWriter, r *http.Request) error {
 	var to wire.OrderReach
-	if err := readBody(w, r, &to); err != nil {
+	if err := decodeJSONBody(w, r, &to); err != nil {
 		return err
 	}
-	if err := s.Agent.Reach(r.Context(), to); err != nil {
+	if err := s.Agent.VerifyReachable(r.Context(), to); err != nil {
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
-	return s.writeStatus(w, nil)
+	return s.writeAgentStatus(w, nil)
 }
 
-func (s *Server) reload(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveReload(w http.ResponseWriter, r *http.Request) error {
 	if r.URL.RequestURI() == wire.PathRefresh {
-		s.Agent.Refresh()
+		s.Agent.ReloadKeepingConnection()
 	} else {
-		s.Agent.Reload()
+		s.Agent.ReloadCredentialsAndProxy()
 	}
-	return s.writeStatus(w, nil)
+	return s.writeAgentStatus(w, nil)
 }
 
-// writeStatus answers a control request with the agent's new status, or with err if it is not nil.
-func (s *Server) writeStatus(w http.ResponseWriter, err error) error {
+// writeAgentStatus answers a control request with the agent's new status, or with err if it is not nil.
+func (s *Server) writeAgentStatus(w http.ResponseWriter, err error) error {
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (s *Server) writeStatus(w http.ResponseWriter, err error) error {
 
 const maxLogLines = 100_000
 
-func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) error {
 	n := 100
 	if q := r.URL.Query().Get("n"); q != "" {
 		var err error

@@ -30,7 +30,7 @@ func TestRelayedTokenCannotStopAgent(t *testing.T) { // R50
 func (a *scopeTest) mintWith(r *http.Request, status int) secret.Text {
 	a.t.Helper()
 	w := httptest.NewRecorder()
-	a.s.MintServer().Handler.ServeHTTP(w, r)
+	a.s.MintSocketServer().Handler.ServeHTTP(w, r)
 	var minted wire.TokenMinted
 	if err := json.Unmarshal(w.Body.Bytes(), &minted); err != nil || w.Code != status {
 		a.t.Fatalf("got status %d, error %v; want %d", w.Code, err, status)
@@ -52,8 +52,8 @@ func TestMintedTokenHasRequestedLimits(t *testing.T) { // R31, R33
 	mint(wire.TokenMint{LifetimeS: week + 1}, http.StatusBadRequest)
 	mint(wire.TokenMint{LifetimeS: -1}, http.StatusBadRequest)
 	mint(wire.TokenMint{Workspace: "missing"}, http.StatusNotFound)
-	if grant, _ := a.s.Tokens.Check(mint(wire.TokenMint{LifetimeS: week, Workspace: "mine"}, http.StatusOK)); grant.Scope != "mine" {
-		t.Errorf("got scope %q, want mine", grant.Scope)
+	if grant, _ := a.s.Tokens.Check(mint(wire.TokenMint{LifetimeS: week, Workspace: "mine"}, http.StatusOK)); grant.Workspace != "mine" {
+		t.Errorf("got scope %q, want mine", grant.Workspace)
 	}
 }
 
@@ -86,8 +86,8 @@ func TestListenerDropsOtherAccounts(t *testing.T) { // R31
 	}
 	defer l.Close()
 
-	isOwn, peers := l.isOwnPeer, 0
-	l.isOwnPeer = func(c net.Conn) bool {
+	isOwn, peers := l.isTrustedPeer, 0
+	l.isTrustedPeer = func(c net.Conn) bool {
 		peers++
 		return peers > 1 && isOwn(c)
 	}

@@ -16,7 +16,7 @@ import (
 func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	s, _ := newTestServer(t)
 	s.Files = &files.Files{Tree: files.Unconfined{}, Home: t.TempDir()}
-	h := s.AgentServer().Handler
+	h := s.AgentSocketServer().Handler
 	tok, _ := s.Tokens.Mint(time.Minute, token.Grant{})
 
 	id := strings.Repeat("0a", 16)
@@ -48,8 +48,8 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 		}
 	}
 
-	if len(s.copies.byID) != 0 {
-		t.Errorf("%d copies are in progress", len(s.copies.byID))
+	if len(s.copies.attemptsByKey) != 0 {
+		t.Errorf("%d copies are in progress", len(s.copies.attemptsByKey))
 	}
 }
 
@@ -59,7 +59,7 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 	var c copyRegistry
 	var first *copyAttempt
 	for i := range maxCopies {
-		n, err := c.begin(string(rune('a'+i)), func() {})
+		n, err := c.beginAttempt(string(rune('a'+i)), func() {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 		}
 	}
 
-	if _, err := c.begin("more", func() {}); err == nil {
+	if _, err := c.beginAttempt("more", func() {}); err == nil {
 		t.Error("a copy beyond the limit was accepted")
 	}
 
@@ -80,7 +80,7 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 		}
 	}
 
-	if n, err := c.begin("a", func() {}); err != nil || n == first || !ended {
+	if n, err := c.beginAttempt("a", func() {}); err != nil || n == first || !ended {
 		t.Errorf("%v, ended: %v", err, ended)
 	}
 }

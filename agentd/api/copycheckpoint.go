@@ -20,7 +20,7 @@ type checkpointCache struct {
 }
 
 type keyedCheckpoint struct {
-	key string // see copyKey
+	key string // see scopedCopyKey
 	filecopy.Checkpoint
 	flushErr error
 }
@@ -30,8 +30,8 @@ func (c *checkpointCache) set(key string, checkpoint filecopy.Checkpoint) {
 	c.put(keyedCheckpoint{key: key, Checkpoint: checkpoint})
 }
 
-// markFailed records that a copy must not be retried. See filecopy.Receiver.FlushError.
-func (c *checkpointCache) markFailed(key string, flushErr error) {
+// markFlushFailed records that a copy must not be retried. See filecopy.Receiver.FlushError.
+func (c *checkpointCache) markFlushFailed(key string, flushErr error) {
 	c.put(keyedCheckpoint{key: key, flushErr: flushErr})
 }
 
@@ -62,13 +62,13 @@ func (c *checkpointCache) get(key string) keyedCheckpoint {
 
 // serveCheckpoint serves wire.TreeCheckpoint.
 func (s *Server) serveCheckpoint(w http.ResponseWriter, key string) error {
-	n, err := s.copies.begin(key, func() {}) // waits for the previous attempt's last flush
+	n, err := s.copies.beginAttempt(key, func() {}) // waits for the previous attempt's last flush
 	if err != nil {
 		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
 	}
 	defer s.copies.finish(key, n)
 
-	if conn, err := upgradeToCopy(w, copyHeaders{checkpoint: s.copies.checkpoints.get(key).Checkpoint}); err == nil {
+	if conn, err := upgradeToCopy(w, copyResponseHeaders{checkpoint: s.copies.checkpoints.get(key).Checkpoint}); err == nil {
 		conn.Close()
 	}
 	return nil

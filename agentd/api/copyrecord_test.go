@@ -18,13 +18,13 @@ func TestInterruptedGroupRecordsEachItemsResult(t *testing.T) {
 		group.Members = append(group.Members, wire.TreeMember{Name: name, Path: "/" + name})
 	}
 
-	log := &activitylog.Record{Path: t.TempDir() + "/activity"}
-	record := recordCopy(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, Group: group}, nil)
-	record.update("arrived", filecopy.ItemBegun)
-	record.update("missing", filecopy.ItemRefused)
-	record.update("interrupted", filecopy.ItemBegun)
-	record.update("arrived", filecopy.ItemFinished)
-	record.end(false)
+	log := &activitylog.Recorder{Path: t.TempDir() + "/activity"}
+	record := beginCopyActivity(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, Group: group}, nil)
+	record.recordItemState("arrived", filecopy.ItemBegun)
+	record.recordItemState("missing", filecopy.ItemRefused)
+	record.recordItemState("interrupted", filecopy.ItemBegun)
+	record.recordItemState("arrived", filecopy.ItemFinished)
+	record.endOpenEntries(false)
 
 	lines, err := os.ReadFile(log.Path)
 	if err != nil {

@@ -9,31 +9,31 @@ import (
 )
 
 const (
-	// maxFileCalls is the maximum number of concurrent file requests.
-	maxFileCalls = 128
+	// maxFileRequests is the maximum number of concurrent file requests.
+	maxFileRequests = 128
 	// slowClientThreshold is how long a client may take to transfer one piece of a file before it is considered slow. Once
-	// maxFileCalls is reached, a new request can evict a slow client's request.
+	// maxFileRequests is reached, a new request can evict a slow client's request.
 	slowClientThreshold = 5 * time.Second
 )
 
-// fileCallSet holds the file requests in progress. If the limit is reached, a new request evicts the request
+// fileRequestSet holds the file requests in progress. If the limit is reached, a new request evicts the request
 // whose client has kept agentd waiting longest. Slow, sleeping or disconnected clients therefore cannot block
 // the others.
-type fileCallSet struct {
+type fileRequestSet struct {
 	mu   sync.Mutex
-	open map[*fileCall]struct{}
+	open map[*fileRequest]struct{}
 }
 
-// begin registers a request. It returns nil if the limit is reached and no request is slow enough to evict.
-func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
+// admitOrEvict registers a request. It returns nil if the limit is reached and no request is slow enough to evict.
+func (c *fileRequestSet) admitOrEvict(w http.ResponseWriter) *fileRequest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if len(c.open) >= maxFileCalls {
-		var slowest *fileCall
+	if len(c.open) >= maxFileRequests {
+		var slowest *fileRequest
 		longest := slowClientThreshold
 		for n := range c.open {
-			if waited := n.currentWait(); waited >= longest {
+			if waited := n.currentClientWait(); waited >= longest {
 				slowest, longest = n, waited
 			}
 		}
@@ -47,21 +47,21 @@ func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
 	}
 
 	if c.open == nil {
-		c.open = map[*fileCall]struct{}{}
+		c.open = map[*fileRequest]struct{}{}
 	}
 
-	n := &fileCall{rc: http.NewResponseController(w)}
+	n := &fileRequest{rc: http.NewResponseController(w)}
 	c.open[n] = struct{}{}
 	return n
 }
 
-func (c *fileCallSet) count() int {
+func (c *fileRequestSet) count() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.open)
 }
 
-func (c *fileCallSet) end(n *fileCall) {
+func (c *fileRequestSet) end(n *fileRequest) {
 	c.mu.Lock()
 	delete(c.open, n)
 	c.mu.Unlock()
@@ -73,27 +73,27 @@ func (c *fileCallSet) end(n *fileCall) {
 	}
 }
 
-// fileCall is a file request. It measures how long its client takes to transfer the current piece of the file.
-type fileCall struct {
+// fileRequest is a file request. It measures how long its client takes to transfer the current piece of the file.
+type fileRequest struct {
 	rc *http.ResponseController
 
-	mu           sync.Mutex
-	pieceBytes   int                   // bytes transferred so far in the current piece
-	pieceWait    time.Duration         // time spent waiting for the client during this piece
-	pendingSince time.Time             // when the pending read or write began; zero if none is pending
-	setDeadline  func(time.Time) error // sets the deadline of the pending read or write
-	timedOut     bool                  // the client was too slow, so its request is being ended
+	mu              sync.Mutex
+	pieceBytesDone  int                   // bytes transferred so far in the current piece
+	pieceClientWait time.Duration         // time spent waiting for the client during this piece
+	ioPendingSince  time.Time             // when the pending read or write began; zero if none is pending
+	setDeadline     func(time.Time) error // sets the deadline of the pending read or write
+	timedOut        bool                  // the client was too slow, so its request is being ended
 }
 
-// transfer performs one read or write on the client's connection. It sets a deadline with setDeadline() and then
+// timedTransfer performs one read or write on the client's connection. It sets a deadline with setDeadline() and then
 // calls do(p).
-func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), setDeadline func(time.Time) error) (int, error) {
+func (n *fileRequest) timedTransfer(p []byte, do func([]byte) (int, error), setDeadline func(time.Time) error) (int, error) {
 	n.mu.Lock()
-	n.pendingSince, n.setDeadline = time.Now(), setDeadline
+	n.ioPendingSince, n.setDeadline = time.Now(), setDeadline
 	if n.timedOut {
 		setDeadline(longAgo)
 	} else {
-		setDeadline(n.pendingSince.Add(stallTimeout))
+		setDeadline(n.ioPendingSince.Add(stallTimeout))
 	}
 	n.mu.Unlock()
 
@@ -101,35 +101,35 @@ func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), setDeadline 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	n.pieceWait += time.Since(n.pendingSince)
-	n.pendingSince = time.Time{}
-	if n.pieceBytes += done; n.pieceBytes >= pieceSize {
-		n.pieceBytes, n.pieceWait = 0, 0
+	n.pieceClientWait += time.Since(n.ioPendingSince)
+	n.ioPendingSince = time.Time{}
+	if n.pieceBytesDone += done; n.pieceBytesDone >= pieceSize {
+		n.pieceBytesDone, n.pieceClientWait = 0, 0
 	}
 
 	n.timedOut = n.timedOut || errors.Is(err, os.ErrDeadlineExceeded)
 	return done, err
 }
 
-// currentWait returns how long the client has kept agentd waiting for the current piece, or 0 if
+// currentClientWait returns how long the client has kept agentd waiting for the current piece, or 0 if
 // agentd is not waiting.
-func (n *fileCall) currentWait() time.Duration {
+func (n *fileRequest) currentClientWait() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.pendingSince.IsZero() {
+	if n.ioPendingSince.IsZero() {
 		return 0
 	}
-	return n.pieceWait + time.Since(n.pendingSince)
+	return n.pieceClientWait + time.Since(n.ioPendingSince)
 }
 
 // longAgo is a time in the past. Setting it as a deadline interrupts pending reads and writes.
 var longAgo = time.Unix(1, 0)
 
 // abort ends the request because its client is too slow.
-func (n *fileCall) abort() {
+func (n *fileRequest) abort() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.timedOut = true; !n.pendingSince.IsZero() {
+	if n.timedOut = true; !n.ioPendingSince.IsZero() {
 		n.setDeadline(longAgo)
 	}
 }

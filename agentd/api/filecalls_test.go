@@ -45,7 +45,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		s.Files = &files.Files{Tree: files.Unconfined{}, Home: dir}
 		tok, _ := s.Tokens.Mint(time.Hour, token.Grant{})
 		l := pipeListener{make(chan net.Conn), make(chan struct{})}
-		srv := s.AgentServer()
+		srv := s.AgentSocketServer()
 		go srv.Serve(l)               // this goroutine ends when the server is closed
 		defer time.Sleep(time.Minute) // gives the server simulated time to close its connections
 		defer srv.Close()
@@ -91,7 +91,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		}
 
 		_, idle := ask("PUT", "nothing", "Content-Length: 1\r\n")
-		for i := range maxFileCalls - 2 {
+		for i := range maxFileRequests - 2 {
 			if i%2 == 0 {
 				c, _ := ask("GET", "large", "")
 				defer c.Close()
@@ -117,7 +117,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		}
 
 		time.Sleep(slowClientThreshold)
-		for range maxFileCalls - 1 { // the server ends a slow request to make room for each of these
+		for range maxFileRequests - 1 { // the server ends a slow request to make room for each of these
 			c, r := ask("GET", "large", "")
 			defer c.Close()
 			if got := status(r); got != http.StatusOK {

@@ -29,18 +29,18 @@ const (
 // serveFiles serves requests for files. The path of the file is one escaped segment of the URL. This route bypasses
 // http.ServeMux, which would rewrite paths that contain "..".
 func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request) error {
-	c := s.fileCalls.begin(w)
+	c := s.fileRequests.admitOrEvict(w)
 	if c == nil {
 		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, "too many file requests are in progress")
 	}
-	defer s.fileCalls.end(c)
+	defer s.fileRequests.end(c)
 
 	p, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), wire.PathFiles))
 	if err != nil {
 		return newStatusError(http.StatusBadRequest, wire.CodeBadRequest, "invalid escape sequence in the path")
 	}
 
-	f, release, err := s.filesOf(r)
+	f, release, err := s.filesForToken(r)
 	if err != nil {
 		return err
 	}
@@ -57,10 +57,10 @@ func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request) error {
 	case r.Method == http.MethodGet && q.Has("list"):
 		return listFiles(w, c, f, p)
 	case r.Method == http.MethodGet:
-		err = readFile(w, r, c, f, p)
+		err = sendFile(w, r, c, f, p)
 		s.recordUnlessRecent(r, newActivity(wire.ActivityFile, "read", p), err)
 	case r.Method == http.MethodPut:
-		err = s.writeFile(w, r, c, f, p, q)
+		err = s.receiveFile(w, r, c, f, p, q)
 		s.recordActivity(r, newActivity(wire.ActivityFile, "write", p), err)
 	case r.Method == http.MethodDelete:
 		if err = f.Remove(p, unquoteETag(r.Header.Get("If-Match")), q.Has("recursive")); err == nil {
@@ -75,7 +75,7 @@ func (s *Server) serveFiles(w http.ResponseWriter, r *http.Request) error {
 }
 
 // listFiles streams the entries of a directory, one JSON line each.
-func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) error {
+func listFiles(w http.ResponseWriter, c *fileRequest, f *files.Files, p string) error {
 	enc := json.NewEncoder(deadlineWriter{w, c})
 	begun := false
 	err := f.List(p, func(i *wire.FileInfo) error {
@@ -96,9 +96,9 @@ func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) err
 	return nil
 }
 
-// readFile sends a file or the requested range of it. The trailers contain the checksum of
+// sendFile sends a file or the requested range of it. The trailers contain the checksum of
 // the data, and whether the file changed while it was read.
-func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.Files, p string) error {
+func sendFile(w http.ResponseWriter, r *http.Request, c *fileRequest, f *files.Files, p string) error {
 	file, i, err := f.Open(p)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	sent, err := io.CopyBuffer(io.MultiWriter(deadlineWriter{w, c}, sum), content, make([]byte, pieceSize))
 	state := wire.CodeChanged
 	// Fewer bytes than expected are no error, because sysfs files can be shorter than their reported size.
-	if err == nil && (f.CheckUnchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
+	if err == nil && (f.CheckUnchanged(file, i) == nil || files.WasOnlyAppended(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
 		state = wire.FileUnchanged
 	}
 
@@ -198,8 +198,8 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 	return from, max(from, to), true, nil
 }
 
-// writeFile stores a file. The client may send the file's checksum in a trailer.
-func (s *Server) writeFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.Files, p string, q url.Values) error {
+// receiveFile stores a file. The client may send the file's checksum in a trailer.
+func (s *Server) receiveFile(w http.ResponseWriter, r *http.Request, c *fileRequest, f *files.Files, p string, q url.Values) error {
 	i, err := f.Write(files.WriteRequest{
 		Path: p, Mode: q.Get("mode"), OnConflict: q.Get("on_conflict"), IfMatch: unquoteETag(r.Header.Get("If-Match")),
 		MakeParents: q.Get("parents") == "true",
@@ -219,21 +219,21 @@ func unquoteETag(tag string) string { return strings.Trim(tag, `"`) }
 // deadlineWriter writes to the client, setting a deadline for each piece.
 type deadlineWriter struct {
 	io.Writer
-	*fileCall
+	*fileRequest
 }
 
 func (m deadlineWriter) Write(p []byte) (int, error) {
-	return m.transfer(p, m.Writer.Write, m.rc.SetWriteDeadline)
+	return m.timedTransfer(p, m.Writer.Write, m.rc.SetWriteDeadline)
 }
 
 // deadlineReader reads the request body, setting a deadline for each piece.
 type deadlineReader struct {
 	io.Reader
-	*fileCall
+	*fileRequest
 }
 
 func (c deadlineReader) Read(p []byte) (int, error) {
-	n, err := c.transfer(p, c.Reader.Read, c.rc.SetReadDeadline)
+	n, err := c.timedTransfer(p, c.Reader.Read, c.rc.SetReadDeadline)
 	switch {
 	case err == nil || err == io.EOF:
 	case errors.Is(err, os.ErrDeadlineExceeded):

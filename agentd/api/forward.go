@@ -25,35 +25,35 @@ const (
 	maxForwards = 512
 )
 
-// forward connects the client to a loopback port or UNIX socket on this machine, or to another host. It connects with
+// serveForward connects the client to a loopback port or UNIX socket on this machine, or to another host. It connects with
 // the account's permissions. If the token is limited to a workspace, the socket must be inside that workspace, and other
 // hosts are refused (R33).
-func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
-	done, err := s.beginForward(w, r)
+func (s *Server) serveForward(w http.ResponseWriter, r *http.Request) error {
+	done, err := s.reserveForwardSlot(w, r)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	f, release, err := s.filesOf(r)
+	f, release, err := s.filesForToken(r)
 	if err != nil {
 		return err
 	}
 
 	to := r.URL.Query().Get("to")
-	far, err := dialTarget(r.Context(), f, workspaceScopeOf(r), to)
+	far, err := dialForwardTarget(r.Context(), f, workspaceScopeOf(r), to)
 	release()
 
 	s.recordUnlessRecent(r, newActivity(wire.ActivityForward, "to", to), err)
 	if err != nil {
-		return targetError(to, err)
+		return forwardDialError(to, err)
 	}
 	defer far.Close()
 	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
 }
 
-// beginForward validates a forwarding request and reserves one of the maxForwards slots. done() frees the slot.
-func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
+// reserveForwardSlot validates a forwarding request and reserves one of the maxForwards slots. done() frees the slot.
+func (s *Server) reserveForwardSlot(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
 		w.Header().Set("Upgrade", wire.UpgradeForward)
 		return nil, newStatusError(http.StatusUpgradeRequired, wire.CodeBadRequest, "a forwarding request needs the header Upgrade: "+wire.UpgradeForward)
@@ -87,7 +87,7 @@ func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(n
 
 var errBadTarget = errors.New("not a port, HOST:PORT or a socket path")
 
-func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn, error) {
+func dialForwardTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 
@@ -123,7 +123,7 @@ func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn
 	return far, err
 }
 
-func targetError(to string, err error) error {
+func forwardDialError(to string, err error) error {
 	if confined := new(wire.Refusal); errors.As(err, &confined) {
 		return err
 	}

@@ -63,12 +63,12 @@ func TestForwardNamesBusyListener(t *testing.T) {
 		{late, strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "is not accepting connections"},
 		{t.Context(), filepath.Join(dir, "none"), "nothing is listening"},
 	} {
-		far, err := dialTarget(x.ctx, f, "", x.to)
+		far, err := dialForwardTarget(x.ctx, f, "", x.to)
 		if err == nil {
 			far.Close()
 			t.Fatalf("%s accepted the connection", x.to)
 		}
-		if err := targetError(x.to, err); !strings.Contains(err.Error(), x.want) {
+		if err := forwardDialError(x.to, err); !strings.Contains(err.Error(), x.want) {
 			t.Errorf("%s: %v, want %q", x.to, err, x.want)
 		}
 	}

@@ -15,19 +15,19 @@ func TestForwardLimitCountsOnlyOpenConnections(t *testing.T) {
 
 	var closeLast func()
 	for i := range maxForwards {
-		done, err := s.beginForward(httptest.NewRecorder(), request)
+		done, err := s.reserveForwardSlot(httptest.NewRecorder(), request)
 		if err != nil {
 			t.Fatalf("connection %d: %v", i+1, err)
 		}
 		closeLast = done
 	}
 
-	if _, err := s.beginForward(httptest.NewRecorder(), request); err == nil {
+	if _, err := s.reserveForwardSlot(httptest.NewRecorder(), request); err == nil {
 		t.Fatal("a connection beyond the limit was accepted")
 	}
 
 	closeLast()
-	if _, err := s.beginForward(httptest.NewRecorder(), request); err != nil {
+	if _, err := s.reserveForwardSlot(httptest.NewRecorder(), request); err != nil {
 		t.Errorf("after one connection closed: %v", err)
 	}
 }

@@ -22,7 +22,7 @@ import (
 const maxSockPath = 103
 
 // Listen creates a UNIX socket that only this account can reach. The socket is in a private directory, has mode
-// 0600, and accepts only this account and root as peers. If `left` contains a socket from before a restart and
+// 0600, and accepts only this account and root as peers. If `inherited` contains a socket from before a restart and
 // the socket file still exists, Listen reuses that socket. Otherwise it replaces any existing socket. That is
 // safe because the caller holds the lock that excludes other agentd processes.
 func Listen(path string, inherited HandoverFiles) (*Listener, error) {
@@ -37,7 +37,7 @@ func Listen(path string, inherited HandoverFiles) (*Listener, error) {
 
 	st, err := os.Lstat(path)
 	exists := err == nil && st.Mode()&fs.ModeSocket != 0
-	l := &Listener{isOwnPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.IsTrustedPeer(u) }}
+	l := &Listener{isTrustedPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.IsTrustedPeer(u) }}
 	if kept, ok := inherited.takeListener().(*net.UnixListener); ok && exists {
 		kept.SetUnlinkOnClose(true)
 		return l.init(kept, inherited.takeConns()), nil
@@ -85,25 +85,25 @@ func ListenLoopback(addr string, inherited HandoverFiles) (*Listener, error) {
 const (
 	// maxConns limits the number of connections per socket.
 	maxConns = 1024
-	// extraConns is how many connections are accepted beyond maxConns, so that their clients get a "busy" error
+	// overflowConns is how many connections are accepted beyond maxConns, so that their clients get a "busy" error
 	// instead of hanging. Any further connections wait in the listen backlog.
-	extraConns = 64
+	overflowConns = 64
 )
 
 // Listener accepts a limited number of connections. On a UNIX socket, it also checks the peer's UID.
 type Listener struct {
 	rawListener
-	isOwnPeer             func(net.Conn) bool           // nil for TCP, which does not identify the peer
-	tracksUnauthenticated bool                          // whether to track unauthenticated connections; true for TCP
-	unauthenticated       loopback.UnauthenticatedConns // TCP connections that have sent no valid token yet
-	connSlots, extraSlots chan struct{}
-	closeOnce             sync.Once
-	closed                chan struct{}
+	isTrustedPeer            func(net.Conn) bool           // nil for TCP, which does not identify the peer
+	tracksUnauthenticated    bool                          // whether to track unauthenticated connections; true for TCP
+	unauthenticated          loopback.UnauthenticatedConns // TCP connections that have sent no valid token yet
+	connSlots, overflowSlots chan struct{}
+	closeOnce                sync.Once
+	closed                   chan struct{}
 
 	mu             sync.Mutex
 	inheritedConns []net.Conn     // connections carried across a restart; they have no slot yet
-	handedOver     *HandoverFiles // the files for the restarted agentd; nil until handOver is called
-	openConns      map[*slotConn]struct{}
+	handoverFiles  *HandoverFiles // the files for the restarted agentd; nil until handOverSocket is called
+	openConns      map[*limitedConn]struct{}
 }
 
 type rawListener interface {
@@ -113,8 +113,8 @@ type rawListener interface {
 
 func (l *Listener) init(s rawListener, inherited []net.Conn) *Listener {
 	l.rawListener, l.inheritedConns = s, inherited
-	l.connSlots, l.extraSlots = make(chan struct{}, maxConns), make(chan struct{}, extraConns)
-	l.closed, l.openConns = make(chan struct{}), map[*slotConn]struct{}{}
+	l.connSlots, l.overflowSlots = make(chan struct{}, maxConns), make(chan struct{}, overflowConns)
+	l.closed, l.openConns = make(chan struct{}), map[*limitedConn]struct{}{}
 	return l
 }
 
@@ -122,7 +122,7 @@ func (l *Listener) init(s rawListener, inherited []net.Conn) *Listener {
 func (l *Listener) Close() error {
 	l.closeOnce.Do(func() { close(l.closed) })
 	l.mu.Lock()
-	if l.handedOver == nil {
+	if l.handoverFiles == nil {
 		for _, c := range l.inheritedConns {
 			c.Close()
 		}
@@ -134,7 +134,7 @@ func (l *Listener) Close() error {
 
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
-		c := l.nextInherited()
+		c := l.popInheritedConn()
 		if c == nil {
 			var err error
 			if c, err = l.rawListener.Accept(); err != nil {
@@ -143,18 +143,18 @@ func (l *Listener) Accept() (net.Conn, error) {
 		}
 
 		s, ok := c.(socketConn)
-		if !ok || (l.isOwnPeer != nil && !l.isOwnPeer(c)) {
+		if !ok || (l.isTrustedPeer != nil && !l.isTrustedPeer(c)) {
 			c.Close()
 			continue
 		}
 
-		slot := l.takeSlot()
+		slot := l.awaitSlot()
 		if slot == nil {
 			l.handOverOrClose(c)
 			return nil, net.ErrClosed
 		}
 
-		out := &slotConn{socketConn: s, listener: l, slot: slot}
+		out := &limitedConn{socketConn: s, listener: l, heldSemaphore: slot}
 		l.mu.Lock()
 		l.openConns[out] = struct{}{}
 		l.mu.Unlock()
@@ -167,10 +167,10 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// takeSlot waits until the connection limit allows a new connection. At the maxConns limit, it first tries to
-// evict an unauthenticated connection, and then falls back to one of the extraConns slots. It returns nil if
+// awaitSlot waits until the connection limit allows a new connection. At the maxConns limit, it first tries to
+// evict an unauthenticated connection, and then falls back to one of the overflowConns slots. It returns nil if
 // the listener is closed.
-func (l *Listener) takeSlot() chan struct{} {
+func (l *Listener) awaitSlot() chan struct{} {
 	for {
 		select {
 		case l.connSlots <- struct{}{}:
@@ -185,8 +185,8 @@ func (l *Listener) takeSlot() chan struct{} {
 		select {
 		case l.connSlots <- struct{}{}:
 			return l.connSlots
-		case l.extraSlots <- struct{}{}:
-			return l.extraSlots
+		case l.overflowSlots <- struct{}{}:
+			return l.overflowSlots
 		case <-l.closed:
 			return nil
 		}
@@ -198,15 +198,15 @@ func (l *Listener) takeSlot() chan struct{} {
 func (l *Listener) handOverOrClose(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.handedOver == nil {
+	if l.handoverFiles == nil {
 		c.Close()
 		return
 	}
 	l.inheritedConns = append(l.inheritedConns, c)
 }
 
-// nextInherited returns a connection that agentd accepted before it restarted, or nil.
-func (l *Listener) nextInherited() net.Conn {
+// popInheritedConn returns a connection that agentd accepted before it restarted, or nil.
+func (l *Listener) popInheritedConn() net.Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.inheritedConns) == 0 {
@@ -219,20 +219,20 @@ func (l *Listener) nextInherited() net.Conn {
 
 // waitIdle waits until no request is being read or answered, or until the given time has passed.
 func (l *Listener) waitIdle(timeout time.Duration) {
-	busy := func() bool { return slices.ContainsFunc(l.conns(), (*slotConn).isBusy) }
+	busy := func() bool { return slices.ContainsFunc(l.conns(), (*limitedConn).isNewOrActive) }
 	for end := time.Now().Add(timeout); busy() && time.Now().Before(end); {
 		time.Sleep(2 * time.Millisecond)
 	}
 }
 
-func (l *Listener) addHandedOver(f *os.File) {
+func (l *Listener) addHandoverFile(f *os.File) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	*l.handedOver = append(*l.handedOver, f)
+	*l.handoverFiles = append(*l.handoverFiles, f)
 }
 
-// handOver stops accepting connections and keeps the socket for the restarted agentd.
-func (l *Listener) handOver() {
+// handOverSocket stops accepting connections and keeps the socket for the restarted agentd.
+func (l *Listener) handOverSocket() {
 	f, err := l.File()
 	if err != nil {
 		l.Close()
@@ -244,16 +244,16 @@ func (l *Listener) handOver() {
 	}
 
 	l.mu.Lock()
-	l.handedOver = &HandoverFiles{f}
+	l.handoverFiles = &HandoverFiles{f}
 	l.mu.Unlock()
 	l.Close()
 }
 
-// handOverConns gives the restarted agentd every connection that has not sent a request yet. Call it after the
+// handOverUnreadConns gives the restarted agentd every connection that has not sent a request yet. Call it after the
 // last Accept has returned.
-func (l *Listener) handOverConns() {
+func (l *Listener) handOverUnreadConns() {
 	l.mu.Lock()
-	if l.handedOver == nil {
+	if l.handoverFiles == nil {
 		l.mu.Unlock()
 		return
 	}
@@ -261,7 +261,7 @@ func (l *Listener) handOverConns() {
 	for _, c := range l.inheritedConns { // conns() does not include these connections, because Accept never returned them
 		if s, ok := c.(socketConn); ok {
 			if f, err := s.File(); err == nil {
-				*l.handedOver = append(*l.handedOver, f)
+				*l.handoverFiles = append(*l.handoverFiles, f)
 			}
 		}
 		c.Close()
@@ -271,13 +271,13 @@ func (l *Listener) handOverConns() {
 	l.mu.Unlock()
 
 	for _, c := range l.conns() {
-		c.handOver()
+		c.prepareHandover()
 	}
 }
 
 // conns returns a snapshot of the open connections, so that the caller can lock them without holding l.mu. A
 // connection's mutex must never be acquired while l.mu is held.
-func (l *Listener) conns() []*slotConn {
+func (l *Listener) conns() []*limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Keys(l.openConns))
@@ -288,8 +288,8 @@ func (l *Listener) conns() []*slotConn {
 func (l *Listener) HandoverFiles() HandoverFiles {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.handedOver == nil {
+	if l.handoverFiles == nil {
 		return nil
 	}
-	return *l.handedOver
+	return *l.handoverFiles
 }

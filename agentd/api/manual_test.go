@@ -27,7 +27,7 @@ func fileRoutes(t *testing.T) (routes []route) {
 	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"} {
 		err := s.serveFiles(httptest.NewRecorder(), httptest.NewRequest(method, wire.PathFiles+"missing%2Ffile", nil))
 		if status, _ := errorResponse(err); status != http.StatusMethodNotAllowed {
-			routes = append(routes, route{method: method, path: wire.PathFiles + "{path}", access: anyToken})
+			routes = append(routes, route{method: method, path: wire.PathFiles + "{path}", requiredToken: anyToken})
 		}
 	}
 	return routes
@@ -51,14 +51,14 @@ func documentedRoutes(t *testing.T, socket string) (routes []string) {
 }
 
 func TestManualListsEveryRoute(t *testing.T) {
-	tokens := map[access]string{fullToken: "full", anyToken: "any", noToken: "none"}
+	tokens := map[requiredToken]string{fullToken: "full", anyToken: "any", noToken: "none"}
 	sockets := map[string][]route{"agent.sock": append(fileRoutes(t), agentRoutes...), "mint.sock": mintRoutes}
 
 	for socket, routes := range sockets {
 		t.Run(socket, func(t *testing.T) {
 			var want []string
 			for _, r := range routes {
-				want = append(want, r.method+" "+r.path+" "+tokens[r.access])
+				want = append(want, r.method+" "+r.path+" "+tokens[r.requiredToken])
 			}
 			got := documentedRoutes(t, socket)
 

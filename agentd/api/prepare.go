@@ -19,29 +19,29 @@ const (
 	prepareWriteTimeout = 2 * time.Minute
 )
 
-// streamPrepareOutput returns the context for preparing the request's workspace. If the client sent
+// withPrepareOutput returns the context for preparing the request's workspace. If the client sent
 // wire.HeaderPrepare, the prepare script's output is streamed to the client.
-func streamPrepareOutput(w http.ResponseWriter, r *http.Request) context.Context {
+func withPrepareOutput(w http.ResponseWriter, r *http.Request) context.Context {
 	if r.Header.Get(wire.HeaderPrepare) == "" {
 		return r.Context()
 	}
-	out := interimWriter{w}
+	out := interimResponseWriter{w}
 	out.send(nil)
-	return workspace.WithOutput(r.Context(), out)
+	return workspace.WithScriptOutput(r.Context(), out)
 }
 
-// interimWriter sends bytes in interim (1xx) HTTP responses. After a failed write, net/http cancels the
+// interimResponseWriter sends bytes in interim (1xx) HTTP responses. After a failed write, net/http cancels the
 // request.
-type interimWriter struct{ w http.ResponseWriter }
+type interimResponseWriter struct{ w http.ResponseWriter }
 
-func (i interimWriter) Write(p []byte) (int, error) {
+func (i interimResponseWriter) Write(p []byte) (int, error) {
 	for piece := range slices.Chunk(p, maxPreparePiece) {
 		i.send(piece)
 	}
 	return len(p), nil
 }
 
-func (i interimWriter) send(piece []byte) {
+func (i interimResponseWriter) send(piece []byte) {
 	conn := http.NewResponseController(i.w)
 	conn.SetWriteDeadline(time.Now().Add(prepareWriteTimeout))
 	defer conn.SetWriteDeadline(time.Time{})

@@ -31,7 +31,7 @@ func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 
 // acceptReverse takes a pending connection from a reverse listener and splices it to the client.
 func (s *Server) acceptReverse(w http.ResponseWriter, r *http.Request) error {
-	done, err := s.beginForward(w, r)
+	done, err := s.reserveForwardSlot(w, r)
 	if err != nil {
 		return err
 	}

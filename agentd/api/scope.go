@@ -23,12 +23,12 @@ func withScope(r *http.Request, workspace string) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), scopeKey{}, workspace))
 }
 
-// filesOf returns the view of the file system that the request's token allows. The caller must call release()
+// filesForToken returns the view of the file system that the request's token allows. The caller must call release()
 // once it has opened the files that it needs; those files stay open.
-func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err error) {
+func (s *Server) filesForToken(r *http.Request) (f *files.Files, release func(), err error) {
 	scope := workspaceScopeOf(r)
 	within := func(tree files.Tree, home string) *files.Files {
-		f := s.Files.ConfinedTo(tree, home)
+		f := s.Files.WithTree(tree, home)
 		f.Umask = fs.FileMode(login.Umask(r.Context(), int(f.Umask)))
 		return f
 	}
@@ -50,6 +50,6 @@ func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err e
 	return within(tree, ws.Path), tree.Close, nil
 }
 
-func scopeError(scope string) error {
+func outOfScopeError(scope string) error {
 	return newStatusError(http.StatusForbidden, wire.CodeForbidden, "this token is limited to workspace "+scope)
 }

@@ -46,7 +46,7 @@ func newScopeTest(t *testing.T) *scopeTest {
 	}
 
 	s.Files = &files.Files{Tree: files.Unconfined{}, Home: dir, Umask: 0o027}
-	a := &scopeTest{t: t, s: s, h: s.AgentServer().Handler, dir: dir, bound: dir + "/bound", sessionOf: map[string]string{}}
+	a := &scopeTest{t: t, s: s, h: s.AgentSocketServer().Handler, dir: dir, bound: dir + "/bound", sessionOf: map[string]string{}}
 	if err := os.Mkdir(a.bound, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -58,16 +58,16 @@ func newScopeTest(t *testing.T) *scopeTest {
 		a.put(dir+"/workspaces/"+name+"/file", name)
 		// Write the session's record as Manager.Create does.
 		id := "s_" + strings.Repeat(map[string]string{"mine": "a", "other": "b"}[name], 10)
-		if err := os.MkdirAll(filepath.Join(s.Sessions.Dir, id), 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Join(s.Sessions.SessionsDir, id), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		a.put(filepath.Join(s.Sessions.Dir, id, "record"), `{"id":"`+id+`","argv":["make","private"],"workspace":"`+name+`"}`)
+		a.put(filepath.Join(s.Sessions.SessionsDir, id, "record"), `{"id":"`+id+`","argv":["make","private"],"workspace":"`+name+`"}`)
 		a.sessionOf[name] = id
 	}
 
 	a.put(dir+"/secret", "secret")
 	a.put(a.bound+"/file", "bound")
-	a.mine, _ = s.Tokens.Mint(0, token.Grant{Scope: "mine"})
+	a.mine, _ = s.Tokens.Mint(0, token.Grant{Workspace: "mine"})
 	a.all, _ = s.Tokens.Mint(0, token.Grant{})
 	return a
 }

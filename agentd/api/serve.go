@@ -31,9 +31,9 @@ func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 		grace := shutdownGrace
 		if handOver() {
 			grace = handOverGrace
-			l.handOver()
+			l.handOverSocket()
 			<-served
-			l.handOverConns()
+			l.handOverUnreadConns()
 			srv.endStreams()
 			// Shutdown drops requests that have not been read completely, so wait for those requests first.
 			srv.SetKeepAlivesEnabled(false)

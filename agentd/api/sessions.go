@@ -54,7 +54,7 @@ func (s *Server) showSession(w http.ResponseWriter, r *http.Request) error {
 	}
 	one, err := s.Sessions.Get(r.Context(), r.PathValue("id"))
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 	return writeJSON(w, redactSession(r, *one))
 }
@@ -72,7 +72,7 @@ func (s *Server) checkSessionAccess(r *http.Request) error {
 		err = session.ErrNotFound
 	}
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	return nil
@@ -82,7 +82,7 @@ func (s *Server) checkSessionAccess(r *http.Request) error {
 // becomes the session's stream, which saves a round trip.
 func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	var req wire.SessionRequest
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
@@ -96,7 +96,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		}
 		in, err := s.Sessions.WorkspaceOf(req.ID)
 		if req.Workspace != scope || (err == nil && in != scope) {
-			return scopeError(scope)
+			return outOfScopeError(scope)
 		}
 	}
 
@@ -104,7 +104,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	leave := func() {}
 	if req.Workspace != "" {
 		var err error
-		if leave, err = s.enterWorkspace(streamPrepareOutput(w, r), &req); err != nil {
+		if leave, err = s.enterWorkspace(withPrepareOutput(w, r), &req); err != nil {
 			return err
 		}
 		defer leave()
@@ -116,32 +116,32 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	id, err := s.Sessions.Create(r.Context(), req)
 	leave()
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	s.Sessions.SweepSoon()
 	if wantsStream(r) {
-		host, err := s.Sessions.Connect(r.Context(), id)
+		host, err := s.Sessions.ConnectToHost(r.Context(), id)
 		if err != nil { // the session may be running; the client can retry with the same ID
 			s.Logger.Warn("cannot reach the session host of a new session", "session", id, "error", err)
-			return sessionError(session.ErrUnclear)
+			return sessionStatusError(session.ErrHostStateUnknown)
 		}
 		return s.upgradeToStream(w, r, id, host, req.FirstBytes)
 	}
 
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	return writeJSONStatus(w, http.StatusCreated, redactSession(r, *one))
 }
 
 func (s *Server) addLogoutWarning(w http.ResponseWriter, r *http.Request) {
-	if s.SessionWarning == nil {
+	if s.LogoutWarning == nil {
 		return
 	}
-	if text := s.SessionWarning(r.Context()); text != "" {
+	if text := s.LogoutWarning(r.Context()); text != "" {
 		w.Header().Set(wire.HeaderWarning, url.PathEscape(text))
 	}
 }
@@ -164,7 +164,7 @@ func (s *Server) refuseIfDraining(id string) error {
 
 func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 	var req wire.SignalRequest
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
@@ -174,20 +174,20 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 
 	id := r.PathValue("id")
 	if err := s.Sessions.Signal(r.Context(), id, req.Signal); err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	s.recordActivity(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
 	s.Logger.Info("session signalled", "session", id, "signal", strings.ToUpper(req.Signal))
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	return writeJSON(w, redactSession(r, *one))
 }
 
-func sessionError(err error) error {
+func sessionStatusError(err error) error {
 	var bad *session.RequestError
 	var alone *session.ExclusiveOrderError
 	switch {
@@ -207,7 +207,7 @@ func sessionError(err error) error {
 		return newStatusError(http.StatusConflict, wire.CodeExists, err.Error())
 	case errors.Is(err, session.ErrTooMany):
 		return newStatusError(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
-	case errors.Is(err, session.ErrUnclear):
+	case errors.Is(err, session.ErrHostStateUnknown):
 		return newStatusError(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	case wire.IsDiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
 		return &statusError{http.StatusInsufficientStorage, wire.ErrorDetail{
@@ -237,9 +237,9 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	id := r.PathValue("id")
-	host, err := s.Sessions.Connect(r.Context(), id)
+	host, err := s.Sessions.ConnectToHost(r.Context(), id)
 	if err != nil {
-		return sessionError(err)
+		return sessionStatusError(err)
 	}
 
 	s.recordAttach(r, id)
@@ -291,12 +291,12 @@ func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, i
 	read = append(read, buffered...)
 	nc.SetDeadline(time.Time{})
 
-	host, answer, err := s.handToHost(request.Context(), id, host, rawConn(nc), read)
+	host, answer, err := s.handToSessionHost(request.Context(), id, host, rawConn(nc), read)
 	switch {
 	case err != nil:
 	case host == nil:
 		err = s.Sessions.Replay(nc, frame.NewReader(bytes.NewReader(read)), id)
-		closeAfterClient(nc)
+		lingeringClose(nc)
 	case answer != nil:
 		proxySession(nc, host.Conn, answer)
 	default:
@@ -309,11 +309,11 @@ func (s *Server) upgradeToStream(w http.ResponseWriter, request *http.Request, i
 	return nil
 }
 
-// handToHost passes a client's connection to the session host, along with the bytes already read from the client
-// (`read`). An older session host cannot take over a connection. In that case, handToHost also returns the first
+// handToSessionHost passes a client's connection to the session host, along with the bytes already read from the client
+// (`read`). An older session host cannot take over a connection. In that case, handToSessionHost also returns the first
 // bytes that the session host sent, and the caller must relay the stream. If the session host hangs up, its session
-// has just finished. handToHost then keeps reconnecting, and returns a nil HostConn once the session host has exited.
-func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
+// has just finished. handToSessionHost then keeps reconnecting, and returns a nil HostConn once the session host has exited.
+func (s *Server) handToSessionHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
 
@@ -347,7 +347,7 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 			return nil, nil, err
 		}
 
-		if host, err = s.Sessions.Connect(ctx, id); err != nil {
+		if host, err = s.Sessions.ConnectToHost(ctx, id); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -363,7 +363,7 @@ func proxySession(client, host net.Conn, answer []byte) {
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		defer sendEndOfInput(host)
+		defer halfClose(host)
 		io.Copy(host, rawConn(client))
 	}()
 
@@ -372,14 +372,14 @@ func proxySession(client, host net.Conn, answer []byte) {
 	}
 
 	host.Close()
-	closeAfterClient(client)
+	lingeringClose(client)
 	<-sent
 }
 
-// closeAfterClient closes the connection once all data has been sent. A closed TCP socket discards its unsent
-// data if anything more arrives, such as a late acknowledgement frame. closeAfterClient therefore waits until
+// lingeringClose closes the connection once all data has been sent. A closed TCP socket discards its unsent
+// data if anything more arrives, such as a late acknowledgement frame. lingeringClose therefore waits until
 // the client has closed its side, or has sent nothing for a while.
-func closeAfterClient(client net.Conn) {
+func lingeringClose(client net.Conn) {
 	defer client.Close()
 	t, ok := rawConn(client).(*net.TCPConn)
 	if !ok || t.CloseWrite() != nil {
@@ -393,8 +393,8 @@ func closeAfterClient(client net.Conn) {
 	}
 }
 
-// sendEndOfInput tells the session host that the client has disconnected.
-func sendEndOfInput(host net.Conn) {
+// halfClose tells the session host that the client has disconnected.
+func halfClose(host net.Conn) {
 	if h, ok := host.(interface{ CloseWrite() error }); ok {
 		h.CloseWrite()
 		return

@@ -18,11 +18,11 @@ func (s *Server) forwardSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	path := filepath.Join(s.Sessions.RuntimeDir, id+".auth")
-	lender, leave, err := s.sshAgents.Open(path)
+	lender, leave, err := s.sshAgentSockets.AddForwarder(path)
 	if err != nil { // the runtime directory may be on a full or read-only disk, so try the fallback directory
-		if dir, unusable := installation.PrepareFallback(s.Sessions.Dirs()); unusable == nil {
+		if dir, unusable := installation.PrepareFallbackRuntimeDir(s.Sessions.Dirs()); unusable == nil {
 			path = filepath.Join(dir, id+".auth")
-			lender, leave, err = s.sshAgents.Open(path)
+			lender, leave, err = s.sshAgentSockets.AddForwarder(path)
 		}
 	}
 	if err != nil {

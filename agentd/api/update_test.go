@@ -21,13 +21,13 @@ func TestWorkDefersUpdateButNotRollback(t *testing.T) { // R4
 		a := newScopeTest(t)
 		if c.session {
 			// A session with saved phases counts as running without a session host.
-			if err := os.MkdirAll(filepath.Join(a.s.Sessions.Dir, a.sessionOf["mine"], shim.SavedConfigFile), 0o700); err != nil {
+			if err := os.MkdirAll(filepath.Join(a.s.Sessions.SessionsDir, a.sessionOf["mine"], shim.SavedConfigFile), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		if c.workspace {
-			_, leave, err := a.s.Workspaces.Enter(t.Context(), "mine", nil, func() bool { return false })
+			_, leave, err := a.s.Workspaces.LockAndPrepare(t.Context(), "mine", nil, func() bool { return false })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -15,10 +15,10 @@ const (
 	eventBatchBytes = 64 << 10
 )
 
-// watch streams the changes of a file or directory until the client disconnects.
-func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
+// serveWatch streams the changes of a file or directory until the client disconnects.
+func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	f, release, err := s.filesOf(r)
+	f, release, err := s.filesForToken(r)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.Path, Name: target.Name, MayOpenByPath: !f.IsConfined(), Scope: workspaceScopeOf(r),
+	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.DirPath, OnlyEntryName: target.EntryName, MayOpenByPath: !f.IsConfined(), TokenWorkspace: workspaceScopeOf(r),
 		Shallow: q.Has("shallow"), ReportExisting: q.Has("initial")}, q.Get("from"))
 	if err != nil {
 		return err

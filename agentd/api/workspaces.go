@@ -25,7 +25,7 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 
 	kept := s.Workspaces.ListKept()
 	if r.URL.Query().Get("usage") == "1" {
-		s.Workspaces.Measure(r.Context(), list, kept)
+		s.Workspaces.FillUsage(r.Context(), list, kept)
 	}
 
 	return writeJSON(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
@@ -34,12 +34,12 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 	if scope := workspaceScopeOf(r); scope != "" && scope != name {
-		return scopeError(scope) // the answer must not reveal whether the workspace exists
+		return outOfScopeError(scope) // the answer must not reveal whether the workspace exists
 	}
 
 	one, err := s.Workspaces.Get(name)
 	if err == nil {
-		one.Sessions, err = s.countRunningIn(name)
+		one.Sessions, err = s.countRunningSessions(name)
 	}
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 
 func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
 	var req wire.WorkspaceRequest
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 	one, err := s.Workspaces.Create(r.Context(), req)
@@ -63,28 +63,28 @@ func (s *Server) createWorkspace(w http.ResponseWriter, r *http.Request) error {
 
 func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	var req wire.WorkspaceRemoval
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 
 	name := r.PathValue("name")
 	if wire.IsKeptWorkspaceName(name) {
-		return s.freeWorkspace(w, r, name)
+		return s.deleteKeptWorkspace(w, r, name)
 	}
 
 	done, err := s.Workspaces.Remove(r.Context(), name, req,
-		func() (int, error) { return s.Sessions.CountUsing(name) },
+		func() (int, error) { return s.Sessions.CountUsingWorkspace(name) },
 		func() error { return s.Sessions.DeleteByWorkspace(name) })
 	s.recordActivity(r, newActivity(wire.ActivityFile, "remove-workspace", name), err)
 	if err != nil {
 		return err
 	}
 
-	s.Tokens.RevokeScope(name) // the old tokens must not work for a new workspace with the same name
+	s.Tokens.RevokeForWorkspace(name) // the old tokens must not work for a new workspace with the same name
 	return writeJSON(w, done)
 }
 
-func (s *Server) freeWorkspace(w http.ResponseWriter, r *http.Request, keptName string) error {
+func (s *Server) deleteKeptWorkspace(w http.ResponseWriter, r *http.Request, keptName string) error {
 	err := s.Workspaces.DeleteKept(keptName)
 	s.recordActivity(r, newActivity(wire.ActivityFile, "remove-workspace", keptName), err)
 	if err != nil {
@@ -95,11 +95,11 @@ func (s *Server) freeWorkspace(w http.ResponseWriter, r *http.Request, keptName 
 
 func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
 	var req wire.WorkspaceRemoval
-	if err := readBody(w, r, &req); err != nil {
+	if err := decodeJSONBody(w, r, &req); err != nil {
 		return err
 	}
 	name := r.PathValue("name")
-	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsing(name) })
+	kept, err := s.Workspaces.RunCleanupScript(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.CountUsingWorkspace(name) })
 	s.recordActivity(r, newActivity(wire.ActivityFile, "clean-workspace", name), err)
 	if err != nil {
 		return err
@@ -107,15 +107,15 @@ func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, kept)
 }
 
-func (s *Server) unsavedInWorkspace(w http.ResponseWriter, r *http.Request) error {
-	unsaved, err := s.Workspaces.Unsaved(r.Context(), r.PathValue("name"))
+func (s *Server) listUnsavedWork(w http.ResponseWriter, r *http.Request) error {
+	unsaved, err := s.Workspaces.ListUnsavedWork(r.Context(), r.PathValue("name"))
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, unsaved)
 }
 
-func (s *Server) countRunningIn(workspace string) (int, error) {
+func (s *Server) countRunningSessions(workspace string) (int, error) {
 	n, err := s.Sessions.RunningByWorkspace()
 	return n[workspace], err
 }
@@ -133,7 +133,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 		ws, err = s.Workspaces.Get(req.Workspace)
 		leave = func() {}
 	} else {
-		ws, leave, err = s.Workspaces.Enter(ctx, req.Workspace, req.Env, started)
+		ws, leave, err = s.Workspaces.LockAndPrepare(ctx, req.Workspace, req.Env, started)
 	}
 	if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 
 	// Apply the workspace's settings to a retried request too: if the first attempt failed to start the
 	// session, the retry will start it.
-	req.Dir = workspace.SessionDir(ws, s.Workspaces.Account.ExpandHome(req.Dir))
-	req.Env = workspace.Variables(ws, req.Env)
+	req.Dir = workspace.SessionWorkDir(ws, s.Workspaces.Account.ExpandHome(req.Dir))
+	req.Env = workspace.EnvWithWorkspaceVars(ws, req.Env)
 	return leave, nil
 }

@@ -34,38 +34,38 @@ const (
 // Path returns sshd's default file for an account.
 func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
 
-// ListToSync returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
+// AdjustListForSudo returns the list for SyncTeamBlock. It asks for no new block if people reach the agent in "data" through sudo, because
 // the block would let them log in as root.
-func ListToSync(data string, list signerfile.TeamList) signerfile.TeamList {
-	if UsesSudo(data) {
+func AdjustListForSudo(data string, list signerfile.TeamList) signerfile.TeamList {
+	if IsReachedViaSudo(data) {
 		list.SyncAuthorizedKeys = false
 	}
 	return list
 }
 
-// UsesSudo reports whether users reach the agent in "data" through sudo.
-func UsesSudo(data string) bool {
+// IsReachedViaSudo reports whether users reach the agent in "data" through sudo.
+func IsReachedViaSudo(data string) bool {
 	_, err := os.Lstat(filepath.Join(data, agentpath.SudoFile))
 	return err == nil
 }
 
-// Result says what Sync found and did.
-type Result struct {
+// SyncResult says what SyncTeamBlock found and did.
+type SyncResult struct {
 	Changed bool
 	// RemainingFormerKeys has the former keys that can still log in, because the file has no block.
 	RemainingFormerKeys []string
 }
 
-// Sync writes the team's full signers into the block. If there is no block, it adds one only if the list asks for it.
-func Sync(path string, list signerfile.TeamList) (Result, error) {
+// SyncTeamBlock writes the team's full signers into the block. If there is no block, it adds one only if the list asks for it.
+func SyncTeamBlock(path string, list signerfile.TeamList) (SyncResult, error) {
 	content, err := artifact.ReadFile(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Result{}, err
+		return SyncResult{}, err
 	}
 
 	text, result, err := rewriteBlock(string(content), list, list.SyncAuthorizedKeys)
 	if err != nil {
-		return Result{}, fmt.Errorf("%s: %w", path, err)
+		return SyncResult{}, fmt.Errorf("%s: %w", path, err)
 	}
 	if !result.Changed {
 		return result, nil
@@ -74,7 +74,7 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 	return result, write(path, text)
 }
 
-func rewriteBlock(content string, list signerfile.TeamList, create bool) (string, Result, error) {
+func rewriteBlock(content string, list signerfile.TeamList, create bool) (string, SyncResult, error) {
 	var before, after, former []string
 	outside := &before
 	begins, ends := 0, 0
@@ -96,14 +96,14 @@ func rewriteBlock(content string, list signerfile.TeamList, create bool) (string
 
 	switch {
 	case begins != ends || begins > 1:
-		return "", Result{}, fmt.Errorf("the lines %q and %q must each appear once", beginMarker, endMarker)
+		return "", SyncResult{}, fmt.Errorf("the lines %q and %q must each appear once", beginMarker, endMarker)
 	case begins == 0 && !create:
-		return content, Result{RemainingFormerKeys: former}, nil
+		return content, SyncResult{RemainingFormerKeys: former}, nil
 	}
 
 	keys := signerfile.FormatPlain(signerfile.OfKind(list.Keys, wire.SignerFull))
 	text := strings.Join(before, "") + beginMarker + "\n" + string(keys) + endMarker + "\n" + strings.Join(after, "")
-	return text, Result{Changed: text != content}, nil
+	return text, SyncResult{Changed: text != content}, nil
 }
 
 // fingerprintOf returns "" for a line without a key.
@@ -136,8 +136,8 @@ func write(path, text string) error {
 	return durable.SyncDir(filepath.Dir(filepath.Dir(path))) // .ssh may be new
 }
 
-// FindKeys returns those of the fingerprints whose keys are in the file.
-func FindKeys(path string, fingerprints []string) (found []string, err error) {
+// PresentFingerprints returns those of the fingerprints whose keys are in the file.
+func PresentFingerprints(path string, fingerprints []string) (found []string, err error) {
 	content, err := artifact.ReadFile(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err

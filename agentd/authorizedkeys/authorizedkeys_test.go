@@ -57,7 +57,7 @@ func TestEditChangesOnlyBlockAndFormerKeys(t *testing.T) {
 
 func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	home := t.TempDir()
-	if _, err := Sync(Path(home), teamList(t)); err != nil {
+	if _, err := SyncTeamBlock(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -66,7 +66,7 @@ func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	os.Chmod(target, 0o644)
 	os.Remove(Path(home))
 	os.Symlink(target, Path(home))
-	if _, err := Sync(Path(home), teamList(t)); err != nil {
+	if _, err := SyncTeamBlock(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
 

@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	busyInterval       = 2 * time.Second  // the time between two measurements while sessions or orders run
-	minCrossedInterval = 15 * time.Second // the shortest time between two calls of Reader.OnFloorCrossed
+	busyInterval           = 2 * time.Second  // the time between two measurements while sessions or orders run
+	minFloorNotifyInterval = 15 * time.Second // the shortest time between two calls of Monitor.OnFloorCrossed
 )
 
-// Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
-type Reader struct {
-	// Measure returns the exact values and may use the disk. If it fails, the Reader keeps the previous values.
+// Monitor keeps the capacity of the machine up to date. It is safe for concurrent use.
+type Monitor struct {
+	// Measure returns the exact values and may use the disk. If it fails, the Monitor keeps the previous values.
 	Measure func() (wire.Capacity, error)
 	// OnFloorCrossed is called when free memory or disk space crosses a blocker's threshold in either direction. It
 	// must not block.
@@ -38,24 +38,24 @@ type Reader struct {
 	measureRequested, workStarted chan struct{}
 	last                          atomic.Pointer[wire.Capacity]
 
-	mu        sync.Mutex // held during a measurement, so that an older result never replaces a newer one
-	floors    floorsCrossed
-	crossedAt time.Time
+	mu                sync.Mutex // held during a measurement, so that an older result never replaces a newer one
+	lastFloorsCrossed belowFloors
+	floorNotifiedAt   time.Time
 }
 
 // Init must be called before any other method.
-func (r *Reader) Init() {
+func (r *Monitor) Init() {
 	r.measureRequested, r.workStarted = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
-// Last returns the rounded values, or nil before the first measurement. It never waits.
-func (r *Reader) Last() *wire.Capacity { return r.last.Load() }
+// LastRounded returns the rounded values, or nil before the first measurement. It never waits.
+func (r *Monitor) LastRounded() *wire.Capacity { return r.last.Load() }
 
 // MeasureSoon asks for a measurement. It does not wait.
-func (r *Reader) MeasureSoon() { trySignal(r.measureRequested) }
+func (r *Monitor) MeasureSoon() { trySignal(r.measureRequested) }
 
-// WorkStarted makes the Reader measure frequently until all sessions and orders have ended. It does not wait.
-func (r *Reader) WorkStarted() { trySignal(r.workStarted) }
+// WorkStarted makes the Monitor measure frequently until all sessions and orders have ended. It does not wait.
+func (r *Monitor) WorkStarted() { trySignal(r.workStarted) }
 
 func trySignal(ch chan struct{}) {
 	select {
@@ -66,7 +66,7 @@ func trySignal(ch chan struct{}) {
 
 // Run takes a first measurement and then measures on request, until the context ends. It does not poll while
 // the machine is idle, to avoid waking the process.
-func (r *Reader) Run(ctx context.Context) {
+func (r *Monitor) Run(ctx context.Context) {
 	var busy <-chan time.Time
 	r.MeasureSoon()
 	for {
@@ -84,14 +84,14 @@ func (r *Reader) Run(ctx context.Context) {
 
 		r.MeasureNow()
 		busy = nil
-		if c := r.Last(); c != nil && c.Sessions+c.Orders > 0 {
+		if c := r.LastRounded(); c != nil && c.Sessions+c.Orders > 0 {
 			busy = time.After(busyInterval)
 		}
 	}
 }
 
 // MeasureNow takes a measurement synchronously and stores the result.
-func (r *Reader) MeasureNow() {
+func (r *Monitor) MeasureNow() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -100,27 +100,27 @@ func (r *Reader) MeasureNow() {
 		return // no need to log: the probes hit the same error and log it
 	}
 
-	before, below := r.Last(), floorsCrossedBy(c)
+	before, below := r.LastRounded(), floorsBelow(c)
 	if before == nil {
-		before, r.floors = &wire.Capacity{}, below
+		before, r.lastFloorsCrossed = &wire.Capacity{}, below
 	}
 
-	c.Load = stableLoad(before.Load, c.Load)
-	c.MemoryBytes = stableBytes(before.MemoryBytes, c.MemoryBytes)
-	c.DiskBytes = stableBytes(before.DiskBytes, c.DiskBytes)
+	c.Load = roundLoadSticky(before.Load, c.Load)
+	c.MemoryBytes = roundBytesSticky(before.MemoryBytes, c.MemoryBytes)
+	c.DiskBytes = roundBytesSticky(before.DiskBytes, c.DiskBytes)
 	r.last.Store(&c)
-	if below != r.floors && time.Since(r.crossedAt) >= minCrossedInterval {
-		r.floors, r.crossedAt = below, time.Now()
+	if below != r.lastFloorsCrossed && time.Since(r.floorNotifiedAt) >= minFloorNotifyInterval {
+		r.lastFloorsCrossed, r.floorNotifiedAt = below, time.Now()
 		r.OnFloorCrossed()
 	}
 }
 
-// floorsCrossed records which disk and memory thresholds the machine has fallen below. The thresholds are those of the
+// belowFloors records which disk and memory thresholds the machine has fallen below. The thresholds are those of the
 // disk_floor and memory_floor blockers (R30).
-type floorsCrossed struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
+type belowFloors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
 
-func floorsCrossedBy(c wire.Capacity) floorsCrossed {
-	return floorsCrossed{
+func floorsBelow(c wire.Capacity) belowFloors {
+	return belowFloors{
 		diskBlock:   c.DiskBytes < floor.DiskBlock,
 		diskWarn:    c.DiskBytes < floor.DiskWarn,
 		memoryBlock: c.MemoryBytes < floor.MemoryBlock,
@@ -131,18 +131,18 @@ func floorsCrossedBy(c wire.Capacity) floorsCrossed {
 // roundingUnit returns the rounding unit for a size: 3 to 6 percent of the size, but at least 16 MiB.
 func roundingUnit(size int64) int64 { return 1 << max(24, bits.Len64(uint64(size))-5) }
 
-// stableBytes rounds the measured size down. It keeps the previously reported size until the measurement is
+// roundBytesSticky rounds the measured size down. It keeps the previously reported size until the measurement is
 // half a step past a rounding boundary.
-func stableBytes(reported, measured int64) int64 {
+func roundBytesSticky(reported, measured int64) int64 {
 	if s, off := roundingUnit(reported), measured-reported; off >= -s/2 && off < s+s/2 {
 		return reported
 	}
 	return measured - measured%roundingUnit(measured)
 }
 
-// stableLoad rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
+// roundLoadSticky rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
 // measurement differs from it by at least 0.4 or one eighth, whichever is larger.
-func stableLoad(reported, measured float64) float64 {
+func roundLoadSticky(reported, measured float64) float64 {
 	if math.Abs(measured-reported) < max(0.4, reported/8) {
 		return reported
 	}

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func reader(c *wire.Capacity) (r *Reader, crossed *int) {
+func reader(c *wire.Capacity) (r *Monitor, crossed *int) {
 	crossed = new(int)
-	r = &Reader{Measure: func() (wire.Capacity, error) { return *c, nil }, OnFloorCrossed: func() { *crossed++ }}
+	r = &Monitor{Measure: func() (wire.Capacity, error) { return *c, nil }, OnFloorCrossed: func() { *crossed++ }}
 	r.Init()
 	r.MeasureNow()
 	return r, crossed
@@ -23,10 +23,10 @@ func TestValuesAtAnEdgeStayTheSame(t *testing.T) {
 	for _, pair := range [][2]wire.Capacity{{above, below}, {below, above}} {
 		c := pair[0]
 		r, _ := reader(&c)
-		first := *r.Last()
+		first := *r.LastRounded()
 		c = pair[1]
-		if r.MeasureNow(); *r.Last() != first {
-			t.Errorf("%+v became %+v", first, *r.Last())
+		if r.MeasureNow(); *r.LastRounded() != first {
+			t.Errorf("%+v became %+v", first, *r.LastRounded())
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestValuesAtAnEdgeStayTheSame(t *testing.T) {
 func TestValuesFollowSlowChange(t *testing.T) {
 	c := wire.Capacity{MemoryBytes: 1 << 40, Load: 50}
 	for r, _ := reader(&c); c.MemoryBytes > 0; r.MeasureNow() {
-		got := r.Last()
+		got := r.LastRounded()
 		if off := got.MemoryBytes - c.MemoryBytes; max(off, -off) > max(24<<20, c.MemoryBytes/10) || got.Load > c.Load*1.15+0.4 {
 			t.Fatalf("reported %+v for %+v", got, c)
 		}
@@ -50,7 +50,7 @@ func TestCrossedLimitIsReportedAtIntervals(t *testing.T) { // R30
 			after time.Duration
 			disk  int64
 			want  int
-		}{{0, 1 << 30, 0}, {0, 100 << 20, 1}, {time.Second, 2 << 30, 1}, {minCrossedInterval, 2 << 30, 2}, {time.Hour, 3 << 30, 2}} {
+		}{{0, 1 << 30, 0}, {0, 100 << 20, 1}, {time.Second, 2 << 30, 1}, {minFloorNotifyInterval, 2 << 30, 2}, {time.Hour, 3 << 30, 2}} {
 			time.Sleep(s.after)
 			c.DiskBytes = s.disk
 			if r.MeasureNow(); *crossed != s.want {
@@ -62,16 +62,16 @@ func TestCrossedLimitIsReportedAtIntervals(t *testing.T) { // R30
 
 func TestLastDoesNotWaitForMeasurement(t *testing.T) { // R17
 	r, _ := reader(&wire.Capacity{CPUs: 2})
-	r.Measure = func() (wire.Capacity, error) { return *r.Last(), nil } // deadlocks if Last waits for the measurement
-	if r.MeasureNow(); r.Last().CPUs != 2 {
-		t.Fatalf("Last: got %v, want 2 CPUs", r.Last())
+	r.Measure = func() (wire.Capacity, error) { return *r.LastRounded(), nil } // deadlocks if LastRounded waits for the measurement
+	if r.MeasureNow(); r.LastRounded().CPUs != 2 {
+		t.Fatalf("Last: got %v, want 2 CPUs", r.LastRounded())
 	}
 }
 
 func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sessions, reads atomic.Int32
-		r := &Reader{Measure: func() (wire.Capacity, error) {
+		r := &Monitor{Measure: func() (wire.Capacity, error) {
 			reads.Add(1)
 			return wire.Capacity{Sessions: int(sessions.Load())}, nil
 		}}
@@ -81,13 +81,13 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 		synctest.Wait()
 		sessions.Store(1)
 		r.WorkStarted()
-		if time.Sleep(busyInterval + 1); r.Last().Sessions != 1 {
-			t.Fatalf("Last: got %v, want 1 session", r.Last())
+		if time.Sleep(busyInterval + 1); r.LastRounded().Sessions != 1 {
+			t.Fatalf("Last: got %v, want 1 session", r.LastRounded())
 		}
 
 		sessions.Store(0)
-		if time.Sleep(time.Hour); r.Last().Sessions != 0 || reads.Load() != 3 {
-			t.Fatalf("Last after the work ended: got %v, %v; want no sessions and 3 reads", r.Last(), reads.Load())
+		if time.Sleep(time.Hour); r.LastRounded().Sessions != 0 || reads.Load() != 3 {
+			t.Fatalf("Last after the work ended: got %v, %v; want no sessions and 3 reads", r.LastRounded(), reads.Load())
 		}
 	})
 }
@@ -95,11 +95,11 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 // BenchmarkRead measures the work that an idle agent does for its capacity every 30 seconds.
 func BenchmarkRead(b *testing.B) {
 	dir := b.TempDir()
-	r := &Reader{Measure: func() (wire.Capacity, error) { return MeasureSystem(dir) }, OnFloorCrossed: func() {}}
+	r := &Monitor{Measure: func() (wire.Capacity, error) { return MeasureSystem(dir) }, OnFloorCrossed: func() {}}
 	for b.Loop() {
 		r.MeasureNow()
 	}
-	if r.Last() == nil {
+	if r.LastRounded() == nil {
 		b.Fatal("no measurement succeeded")
 	}
 }

@@ -26,17 +26,17 @@ const (
 
 // KeyPair is a private key together with its certificate, if the plane has issued one. A KeyPair is immutable.
 type KeyPair struct {
-	Machine string
+	MachineID string
 	// RotationRequestedAt is the timestamp of the rotation request for which this key was created, or zero if there was no
 	// request.
 	RotationRequestedAt time.Time
-	// ListenerURL is the address of the mutual TLS listener. IssuerURL is the URL of the plane that issued the certificate.
-	ListenerURL, IssuerURL string
+	// MTLSListenerURL is the address of the mutual TLS listener. IssuingPlaneURL is the URL of the plane that issued the certificate.
+	MTLSListenerURL, IssuingPlaneURL string
 	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLifetime after IssuedAt, even if
 	// the certificate is valid for longer.
 	IssuedAt, Expires time.Time
-	// TLS is the key and certificate in the form that crypto/tls uses. It is nil until a certificate is issued.
-	TLS *tls.Certificate
+	// TLSCert is the key and certificate in the form that crypto/tls uses. It is nil until a certificate is issued.
+	TLSCert *tls.Certificate
 
 	key           *ecdsa.PrivateKey
 	chainPEM      string  // PEM
@@ -58,21 +58,21 @@ func (h *KeyPair) KeyID() string {
 
 // keyFile is the JSON form of a KeyPair. Sum is the digest of all other fields.
 type keyFile struct {
-	Schema   string    `json:"schema"`
-	Machine  string    `json:"machine"`
-	Answers  time.Time `json:"answers,omitzero"`
-	Key      string    `json:"key"` // PEM, PKCS #8
-	Chain    string    `json:"chain,omitempty"`
-	URL      string    `json:"url,omitempty"`
-	Plane    string    `json:"plane,omitempty"`
-	IssuedAt time.Time `json:"issued_at,omitzero"`
-	Expires  time.Time `json:"expires_at,omitzero"`
-	Sum      string    `json:"sum"`
+	Schema            string    `json:"schema"`
+	MachineID         string    `json:"machine"`
+	AnswersRotationAt time.Time `json:"answers,omitzero"`
+	PrivateKeyPEM     string    `json:"key"` // PEM, PKCS #8
+	Chain             string    `json:"chain,omitempty"`
+	ListenerURL       string    `json:"url,omitempty"`
+	IssuingPlane      string    `json:"plane,omitempty"`
+	IssuedAt          time.Time `json:"issued_at,omitzero"`
+	Expires           time.Time `json:"expires_at,omitzero"`
+	Sum               string    `json:"sum"`
 }
 
 const fileSchema = "fleet.machine-certificate/v1"
 
-func (f keyFile) sum() string {
+func (f keyFile) computeSum() string {
 	f.Sum = ""
 	b, err := json.Marshal(f)
 	if err != nil {
@@ -87,9 +87,9 @@ func encode(h *KeyPair) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := keyFile{Schema: fileSchema, Machine: h.Machine, Answers: h.RotationRequestedAt, Chain: h.chainPEM, URL: h.ListenerURL, Plane: h.IssuerURL,
-		IssuedAt: h.IssuedAt, Expires: h.Expires, Key: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}
-	f.Sum = f.sum()
+	f := keyFile{Schema: fileSchema, MachineID: h.MachineID, AnswersRotationAt: h.RotationRequestedAt, Chain: h.chainPEM, ListenerURL: h.MTLSListenerURL, IssuingPlane: h.IssuingPlaneURL,
+		IssuedAt: h.IssuedAt, Expires: h.Expires, PrivateKeyPEM: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}
+	f.Sum = f.computeSum()
 	b, err := json.Marshal(f)
 	return append(b, '\n'), err
 }
@@ -99,11 +99,11 @@ var errDamaged = errors.New("the file is damaged")
 // decode reads a file. Its errors never quote the content, which includes a private key.
 func decode(b []byte) (*KeyPair, error) {
 	var f keyFile
-	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.sum() != f.Sum || !wire.IsMachineID(f.Machine) {
+	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.computeSum() != f.Sum || !wire.IsMachineID(f.MachineID) {
 		return nil, errDamaged
 	}
 
-	block, _ := pem.Decode([]byte(f.Key))
+	block, _ := pem.Decode([]byte(f.PrivateKeyPEM))
 	if block == nil {
 		return nil, errDamaged
 	}
@@ -118,14 +118,14 @@ func decode(b []byte) (*KeyPair, error) {
 		return nil, errDamaged
 	}
 
-	h := &KeyPair{Machine: f.Machine, RotationRequestedAt: f.Answers, key: key}
+	h := &KeyPair{MachineID: f.MachineID, RotationRequestedAt: f.AnswersRotationAt, key: key}
 	if f.Chain == "" {
 		return h, nil
 	}
 
 	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
 	// the key, so that the machine requests a new certificate.
-	if n, err := h.withCertificate(wire.CertificateAnswer{Machine: f.Machine, Chain: f.Chain, URL: f.URL, IssuedAt: f.IssuedAt}, f.Plane); err == nil {
+	if n, err := h.withCertificate(wire.CertificateAnswer{Machine: f.MachineID, Chain: f.Chain, URL: f.ListenerURL, IssuedAt: f.IssuedAt}, f.IssuingPlane); err == nil {
 		return n, nil
 	}
 
@@ -163,7 +163,7 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 	if err != nil {
 		return nil, errors.New("the plane returned a malformed certificate")
 	}
-	if a.Machine != h.Machine || !h.key.PublicKey.Equal(leaf.PublicKey) {
+	if a.Machine != h.MachineID || !h.key.PublicKey.Equal(leaf.PublicKey) {
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
 
@@ -176,7 +176,7 @@ func (h *KeyPair) withCertificate(a wire.CertificateAnswer, plane string) (*KeyP
 
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
-	n.chainPEM, n.ListenerURL, n.IssuerURL, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
+	n.chainPEM, n.MTLSListenerURL, n.IssuingPlaneURL, n.IssuedAt, n.Expires, n.TLSCert = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
 	if last := n.IssuedAt.Add(maxLifetime); last.Before(n.Expires) {
 		n.Expires = last
 	}

@@ -14,7 +14,7 @@ func TestKeysAreFlushed(t *testing.T) { // R21, R27
 		dir := disk.Watch(t.TempDir())
 		s := Open(credential.Dir(dir), func() string { return machine })
 		stage := func() error {
-			_, err := s.Stage(time.Now())
+			_, err := s.EnsureStagedKey(time.Now())
 			return err
 		}
 

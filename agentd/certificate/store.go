@@ -35,13 +35,13 @@ type Store struct {
 	machineID func() string
 	ioMu      sync.Mutex // serializes disk access; never held during a network request
 
-	mu           sync.Mutex // guards the in-memory state; never held during disk access
-	keyPairs     [numSlots]*KeyPair
-	damageBySlot [numSlots]string
-	readErr      error    // why a file could not be read
-	testedKey    *KeyPair // the key in certificate.next if its test connection has succeeded; otherwise nil
-	refusedKey   *KeyPair // key that was refused in a handshake and needs a new certificate
-	writeProblem string
+	mu                  sync.Mutex // guards the in-memory state; never held during disk access
+	keyPairs            [numSlots]*KeyPair
+	damageBySlot        [numSlots]string
+	readErr             error    // why a file could not be read
+	testedNextKey       *KeyPair // the key in certificate.next if its test connection has succeeded; otherwise nil
+	handshakeRefusedKey *KeyPair // key that was refused in a handshake and needs a new certificate
+	writeProblem        string
 }
 
 // Open reads the files. It never fails: a file that cannot be read is ignored.
@@ -50,7 +50,7 @@ func Open(d credential.FS, machine func() string) *Store {
 	s.Reload()
 	// The previous agentd process may already have authenticated with the key in certificate.next. If so, the
 	// plane now accepts no other key, so try that one first.
-	s.testedKey = s.keyPairs[next]
+	s.testedNextKey = s.keyPairs[next]
 	return s
 }
 
@@ -99,10 +99,10 @@ func (s *Store) reload() {
 	s.readErr = blocked
 }
 
-// ownKeyPair returns keyPairs[i] if it belongs to this machine.
-func (s *Store) ownKeyPair(i slot) *KeyPair {
+// keyPairIfOwn returns keyPairs[i] if it belongs to this machine.
+func (s *Store) keyPairIfOwn(i slot) *KeyPair {
 	h := s.keyPairs[i]
-	if h == nil || h.Machine != s.machineID() {
+	if h == nil || h.MachineID != s.machineID() {
 		return nil
 	}
 	return h
@@ -113,24 +113,24 @@ func (s *Store) ownKeyPair(i slot) *KeyPair {
 func (s *Store) KeyToPresent() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h := s.ownKeyPair(next); h != nil && h.TLS != nil && s.testedKey.HasSameKey(h) {
+	if h := s.keyPairIfOwn(next); h != nil && h.TLSCert != nil && s.testedNextKey.HasSameKey(h) {
 		return h
 	}
-	return s.ownKeyPair(current)
+	return s.keyPairIfOwn(current)
 }
 
-// Next returns the new key that is not in use yet, or nil.
-func (s *Store) Next() *KeyPair {
+// StagedKey returns the new key that is not in use yet, or nil.
+func (s *Store) StagedKey() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ownKeyPair(next)
+	return s.keyPairIfOwn(next)
 }
 
-// Current returns the key in use, or nil if the machine uses a bearer token.
-func (s *Store) Current() *KeyPair {
+// CurrentKey returns the key in use, or nil if the machine uses a bearer token.
+func (s *Store) CurrentKey() *KeyPair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ownKeyPair(current)
+	return s.keyPairIfOwn(current)
 }
 
 // EarlierKeys returns the keys that the machine used before the current one, newest first. A plane restored from a
@@ -139,18 +139,18 @@ func (s *Store) EarlierKeys() (keys []*KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range []slot{previous, lasting} {
-		if h := s.ownKeyPair(i); h != nil && !h.HasSameKey(s.ownKeyPair(current)) && (len(keys) == 0 || !h.HasSameKey(keys[0])) {
+		if h := s.keyPairIfOwn(i); h != nil && !h.HasSameKey(s.keyPairIfOwn(current)) && (len(keys) == 0 || !h.HasSameKey(keys[0])) {
 			keys = append(keys, h)
 		}
 	}
 	return keys
 }
 
-// IsUsable reports whether h has a usable certificate. `now` is the current time on the plane's clock.
-func (s *Store) IsUsable(h *KeyPair, now time.Time) bool {
+// HasUsableCertificate reports whether h has a usable certificate. `now` is the current time on the plane's clock.
+func (s *Store) HasUsableCertificate(h *KeyPair, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return h.TLS != nil && h != s.refusedKey && now.Before(h.Expires)
+	return h.TLSCert != nil && h != s.handshakeRefusedKey && now.Before(h.Expires)
 }
 
 // maxClockSkew is how far in the future a certificate's IssuedAt may be. It allows for clock skew between the plane
@@ -163,36 +163,36 @@ func (s *Store) NeedsRenewal(h *KeyPair, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lifetime := h.Expires.Sub(h.IssuedAt)
-	unusable := h.TLS == nil || h == s.refusedKey || h.IssuerURL != plane
+	unusable := h.TLSCert == nil || h == s.handshakeRefusedKey || h.IssuingPlaneURL != plane
 	notYetValid := now.Before(h.IssuedAt.Add(-maxClockSkew))
 	renewAt := h.IssuedAt.Add(time.Duration(float64(lifetime) * h.renewFraction))
 	return unusable || notYetValid || !now.Before(renewAt)
 }
 
-// MarkTested records that a test connection with the staged key h has succeeded.
-func (s *Store) MarkTested(h *KeyPair) {
+// MarkConnectionTested records that a test connection with the staged key h has succeeded.
+func (s *Store) MarkConnectionTested(h *KeyPair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.testedKey = h
+	s.testedNextKey = h
 }
 
-// MarkRefused records that a connection using h failed. If h is the staged key, check-ins stop using it until a test
+// MarkConnectionFailed records that a connection using h failed. If h is the staged key, check-ins stop using it until a test
 // connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
 // certificate.
-func (s *Store) MarkRefused(h *KeyPair, handshake bool) {
+func (s *Store) MarkConnectionFailed(h *KeyPair, handshake bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.keyPairs[next].HasSameKey(h) {
-		s.testedKey = nil
+		s.testedNextKey = nil
 	}
 	if handshake {
-		s.refusedKey = h
+		s.handshakeRefusedKey = h
 	}
 }
 
-// Stage returns the key in certificate.next, creating it if necessary (step 1 in doc.go). `answers` is the
+// EnsureStagedKey returns the key in certificate.next, creating it if necessary (step 1 in doc.go). `answers` is the
 // timestamp of the plane's rotation request; it is stored only with a newly created key.
-func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
+func (s *Store) EnsureStagedKey(answers time.Time) (*KeyPair, error) {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 
@@ -202,7 +202,7 @@ func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
 	}
 	defer unlock()
 
-	if h := s.Next(); h != nil {
+	if h := s.StagedKey(); h != nil {
 		return h, s.recordWriteResult(nil)
 	}
 
@@ -211,7 +211,7 @@ func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
 		return nil, err
 	}
 
-	h := &KeyPair{Machine: s.machineID(), RotationRequestedAt: answers, key: key}
+	h := &KeyPair{MachineID: s.machineID(), RotationRequestedAt: answers, key: key}
 	return h, s.recordWriteResult(s.writeSlot(next, h))
 }
 
@@ -283,15 +283,15 @@ func (s *Store) PromoteNext() error {
 		return s.recordWriteResult(err)
 	}
 
-	s.withLock(func() { s.keyPairs[current], s.keyPairs[next], s.testedKey = h, nil, nil })
+	s.withLock(func() { s.keyPairs[current], s.keyPairs[next], s.testedNextKey = h, nil, nil })
 	return s.recordWriteResult(s.fs.SyncDir())
 }
 
-// KeepLasting copies the current key to certificate.lasting, unless that file has this key already.
+// CopyCurrentToLasting copies the current key to certificate.lasting, unless that file has this key already.
 // Call it once the plane has been accepting the machine's credential for a day.
-func (s *Store) KeepLasting() error {
+func (s *Store) CopyCurrentToLasting() error {
 	s.mu.Lock()
-	h := s.ownKeyPair(current)
+	h := s.keyPairIfOwn(current)
 	done := h == nil || h.HasSameKey(s.keyPairs[lasting])
 	s.mu.Unlock()
 
@@ -343,7 +343,7 @@ func (s *Store) retire(i slot) error {
 		if err := s.fs.Remove(NextFile); err != nil {
 			return err
 		}
-		s.withLock(func() { s.keyPairs[next], s.testedKey = nil, nil })
+		s.withLock(func() { s.keyPairs[next], s.testedNextKey = nil, nil })
 		return s.fs.SyncDir()
 	}
 
@@ -392,7 +392,7 @@ func (s *Store) writeSlot(i slot, h *KeyPair) error {
 	if err != nil {
 		return err
 	}
-	if err := credential.ReplaceFile(s.fs, fileNames[i], b); err != nil {
+	if err := credential.ReplaceAndVerify(s.fs, fileNames[i], b); err != nil {
 		return fmt.Errorf("cannot write %s: %w", fileNames[i], err)
 	}
 	s.withLock(func() { s.keyPairs[i], s.damageBySlot[i] = h, "" })
@@ -412,10 +412,10 @@ func (s *Store) recordWriteResult(err error) error {
 
 // Status describes the machine's kind of credential and its certificate.
 type Status struct {
-	Kind         string     // wire.KindBearer or wire.KindMTLS
-	Expires      *time.Time // when the certificate in use expires
-	WriteProblem string     // why the last write failed
-	DamagedFiles []string
+	CredentialKind string     // wire.KindBearer or wire.KindMTLS
+	Expires        *time.Time // when the certificate in use expires
+	WriteProblem   string     // why the last write failed
+	DamagedFiles   []string
 }
 
 // Status returns the current status without reading a file.
@@ -424,10 +424,10 @@ func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := Status{Kind: wire.KindBearer, WriteProblem: s.writeProblem}
+	st := Status{CredentialKind: wire.KindBearer, WriteProblem: s.writeProblem}
 	if h != nil {
-		st.Kind = wire.KindMTLS
-		if h.TLS != nil {
+		st.CredentialKind = wire.KindMTLS
+		if h.TLSCert != nil {
 			st.Expires = &h.Expires
 		}
 	}

@@ -143,7 +143,7 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 		err := func() error {
 			s := d.open()
 			for round := range 2 {
-				h, err := s.Stage(now.Add(time.Duration(round) * time.Minute))
+				h, err := s.EnsureStagedKey(now.Add(time.Duration(round) * time.Minute))
 				if err != nil {
 					return err
 				}
@@ -161,7 +161,7 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 				if _, err = s.SaveCertificate(h, a.answer(t, h, now.Add(time.Minute), time.Hour), "https://plane.example"); err != nil {
 					return err
 				}
-				if !s.Current().HasSameKey(p.key) || s.Next() != nil {
+				if !s.CurrentKey().HasSameKey(p.key) || s.StagedKey() != nil {
 					t.Fatal("after a round, another key is in use")
 				}
 			}
@@ -177,25 +177,25 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 		d.left = -1
 		s := d.open()
 		if p.key != nil {
-			if !s.Current().HasSameKey(p.key) && !s.Next().HasSameKey(p.key) && !slices.ContainsFunc(s.EarlierKeys(), p.key.HasSameKey) {
+			if !s.CurrentKey().HasSameKey(p.key) && !s.StagedKey().HasSameKey(p.key) && !slices.ContainsFunc(s.EarlierKeys(), p.key.HasSameKey) {
 				t.Fatalf("after a crash at step %d, the key that the plane knows is lost: %v", n, d.files)
 			}
 			// After a crash, the machine must first present the key that it used last.
 			if h := s.KeyToPresent(); !finished && h != nil && !h.HasSameKey(p.key) {
 				for _, past := range p.past {
-					if h.HasSameKey(past) && s.Next().HasSameKey(p.key) {
+					if h.HasSameKey(past) && s.StagedKey().HasSameKey(p.key) {
 						t.Fatalf("after a crash at step %d, an old key is presented", n)
 					}
 				}
 			}
 		}
 
-		if p.next != nil && s.Next() != nil && !s.Next().HasSameKey(p.next) {
+		if p.next != nil && s.StagedKey() != nil && !s.StagedKey().HasSameKey(p.next) {
 			t.Fatalf("after a crash at step %d, the next key is not the one that was sent to the plane", n)
 		}
 
 		// A file that was written only in part does not prevent a new key.
-		if _, err := s.Stage(now); err != nil {
+		if _, err := s.EnsureStagedKey(now); err != nil {
 			t.Fatalf("after a crash at step %d: %v", n, err)
 		}
 	}
@@ -205,11 +205,11 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 func TestNextKeyIsNeverReplaced(t *testing.T) { // R20
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	first, err := s.Stage(time.Now())
+	first, err := s.EnsureStagedKey(time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := d.open().Stage(time.Now().Add(time.Hour))
+	again, err := d.open().EnsureStagedKey(time.Now().Add(time.Hour))
 	if err != nil || !again.HasSameKey(first) || !again.RotationRequestedAt.Equal(first.RotationRequestedAt) {
 		t.Errorf("the second Stage returned %+v (error: %v), want the key and the request time of the first", again, err)
 	}
@@ -219,7 +219,7 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	h, _ := s.Stage(now)
+	h, _ := s.EnsureStagedKey(now)
 	if _, err := s.SaveCertificate(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
 		t.Fatal(err)
 	}
@@ -229,19 +229,19 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 	}
 
 	d.full = true
-	if _, err := s.Stage(now); err == nil || s.Status().WriteProblem == "" || s.Next() != nil {
+	if _, err := s.EnsureStagedKey(now); err == nil || s.Status().WriteProblem == "" || s.StagedKey() != nil {
 		t.Errorf("Stage on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
 	}
 
-	if _, err := s.SaveCertificate(s.Current(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
+	if _, err := s.SaveCertificate(s.CurrentKey(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
 		t.Error("a certificate that is not on disk is used")
 	}
-	if c := s.Current(); !c.HasSameKey(h) || !c.Expires.Equal(now.Add(time.Hour)) {
+	if c := s.CurrentKey(); !c.HasSameKey(h) || !c.Expires.Equal(now.Add(time.Hour)) {
 		t.Errorf("Current: got %+v, want the same credential, expiring in an hour", c)
 	}
 
 	d.full = false
-	if _, err := s.Stage(now); err != nil || s.Status().WriteProblem != "" {
+	if _, err := s.EnsureStagedKey(now); err != nil || s.Status().WriteProblem != "" {
 		t.Errorf("Stage: got error %v, %v; want no error and no problem", err, s.Status())
 	}
 }
@@ -251,7 +251,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	a, now := newAuthority(t), time.Now()
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	h, _ := s.Stage(now)
+	h, _ := s.EnsureStagedKey(now)
 
 	other, err := newKey()
 	if err != nil {
@@ -260,7 +260,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 
 	good := a.answer(t, h, now, time.Hour)
 	for name, bad := range map[string]wire.CertificateAnswer{
-		"another key":     a.answer(t, &KeyPair{Machine: machine, key: other}, now, time.Hour),
+		"another key":     a.answer(t, &KeyPair{MachineID: machine, key: other}, now, time.Hour),
 		"another machine": {Machine: "m_bbbbbbbbbbbbbbbbbbbbbbbbbb", Chain: good.Chain, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
 		"no chain":        {Machine: machine, URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
 		"no place":        {Machine: machine, Chain: good.Chain, URL: "http://plane.example", IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
@@ -279,7 +279,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 		}
 	}
 
-	if s.Next().TLS != nil {
+	if s.StagedKey().TLSCert != nil {
 		t.Error("a part of a refused answer was kept")
 	}
 }
@@ -290,10 +290,10 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	h, _ := s.Stage(now)
+	h, _ := s.EnsureStagedKey(now)
 	answer := a.answer(t, h, now, century)
 	answer.IssuedAt = now.In(time.FixedZone("", 24*60*60))
-	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err != nil || !d.open().Next().IssuedAt.Equal(now) {
+	if _, err := s.SaveCertificate(h, answer, "https://plane.example"); err != nil || !d.open().StagedKey().IssuedAt.Equal(now) {
 		t.Errorf("Certified: got %v, want no error and a certificate issued now", err)
 	}
 
@@ -319,7 +319,7 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	h, _ := s.Stage(now)
+	h, _ := s.EnsureStagedKey(now)
 
 	// Two answers claim too long a lifetime. The first one states a later expiry time than its certificate has, so
 	// the certificate's time applies. The second one has a certificate that is valid for longer than maxLifetime, so
@@ -331,7 +331,7 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 			t.Fatal(err)
 		}
 		for _, s := range []*Store{s, d.open()} {
-			if n := s.Next(); !n.Expires.Equal(now.Add(lifetime)) || !s.NeedsRenewal(n, now.Add(lifetime*6/10), "https://plane.example") {
+			if n := s.StagedKey(); !n.Expires.Equal(now.Add(lifetime)) || !s.NeedsRenewal(n, now.Add(lifetime*6/10), "https://plane.example") {
 				t.Errorf("the certificate is used until %v, want %v", n.Expires, now.Add(lifetime))
 			}
 		}
@@ -343,12 +343,12 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	d := &disk{files: map[string][]byte{}, left: -1}
-	h, _ := d.open().Stage(now)
+	h, _ := d.open().EnsureStagedKey(now)
 	for name, issued := range map[string]time.Time{"outside its lifetime": now.Add(2 * century), "late in its lifetime": now.Add(century / 2)} {
 		bad := a.answer(t, h, now, century)
-		f := keyFile{Schema: fileSchema, Machine: machine, Key: keyText(t, h), Chain: bad.Chain, URL: "https://evil.example:9443", Plane: "https://plane.example",
+		f := keyFile{Schema: fileSchema, MachineID: machine, PrivateKeyPEM: keyText(t, h), Chain: bad.Chain, ListenerURL: "https://evil.example:9443", IssuingPlane: "https://plane.example",
 			IssuedAt: issued, Expires: now.Add(2 * century)}
-		f.Sum = f.sum()
+		f.Sum = f.computeSum()
 
 		b, err := json.Marshal(f)
 		if err != nil {
@@ -357,7 +357,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 
 		d.files[CurrentFile] = b
 		s := d.open()
-		if n := s.Current(); !n.HasSameKey(h) || !s.NeedsRenewal(n, now, "https://plane.example") || len(s.Status().DamagedFiles) > 0 {
+		if n := s.CurrentKey(); !n.HasSameKey(h) || !s.NeedsRenewal(n, now, "https://plane.example") || len(s.Status().DamagedFiles) > 0 {
 			t.Errorf("%s: Current: got %+v, %+v; want the same credential, due for renewal and undamaged", name, n, s.Status())
 		}
 	}
@@ -373,17 +373,17 @@ func keyText(t *testing.T, h *KeyPair) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return f.Key
+	return f.PrivateKeyPEM
 }
 
 func TestFilesOfAnotherMachineAreNotPresented(t *testing.T) {
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	if _, err := s.Stage(time.Now()); err != nil {
+	if _, err := s.EnsureStagedKey(time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	other := Open(d, func() string { return "m_bbbbbbbbbbbbbbbbbbbbbbbbbb" })
-	if other.KeyToPresent() != nil || other.Next() != nil {
+	if other.KeyToPresent() != nil || other.StagedKey() != nil {
 		t.Error("the key of another machine is presented")
 	}
 }
@@ -391,7 +391,7 @@ func TestFilesOfAnotherMachineAreNotPresented(t *testing.T) {
 func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	s := (&disk{files: map[string][]byte{}, left: -1}).open()
-	h, _ := s.Stage(now)
+	h, _ := s.EnsureStagedKey(now)
 
 	moments := map[float64]bool{}
 	for range 20 {
@@ -407,7 +407,7 @@ func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 		if !s.NeedsRenewal(n, now, "https://moved.example") {
 			t.Error("a plane with another URL does not make the renewal due")
 		}
-		if s.IsUsable(n, now.Add(8*time.Hour)) || !s.IsUsable(n, now.Add(-48*time.Hour)) {
+		if s.HasUsableCertificate(n, now.Add(8*time.Hour)) || !s.HasUsableCertificate(n, now.Add(-48*time.Hour)) {
 			t.Error("usable after its expiry, or unusable by a clock that is behind")
 		}
 	}
@@ -420,7 +420,7 @@ func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 func FuzzDecode(f *testing.F) {
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
-	h, err := s.Stage(time.Unix(1e9, 0))
+	h, err := s.EnsureStagedKey(time.Unix(1e9, 0))
 	if err != nil {
 		f.Fatal(err)
 	}

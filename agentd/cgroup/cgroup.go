@@ -59,8 +59,8 @@ func servicePath(membership string) string {
 	return ""
 }
 
-// Create creates a cgroup, unless it exists, and opens it for StartIn.
-func Create(dir string) (*os.File, error) {
+// CreateAndOpen creates a cgroup, unless it exists, and opens it for SetStartCgroup.
+func CreateAndOpen(dir string) (*os.File, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !os.IsExist(err) {
 		return nil, err
 	}
@@ -78,8 +78,8 @@ func Kill(dir string) error {
 	return err
 }
 
-// Remove removes a cgroup and those below it, unless one of them has a process.
-func Remove(dir string) {
+// RemoveIfEmpty removes a cgroup and those below it, unless one of them has a process.
+func RemoveIfEmpty(dir string) {
 	if syscall.Rmdir(dir) != syscall.EBUSY {
 		return
 	}
@@ -93,7 +93,7 @@ func Remove(dir string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.IsDir() {
-			Remove(filepath.Join(dir, e.Name()))
+			RemoveIfEmpty(filepath.Join(dir, e.Name()))
 		}
 	}
 	syscall.Rmdir(dir)

@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// StartIn does nothing, because only Linux has cgroups.
-func StartIn(*syscall.SysProcAttr, *os.File) {}
+// SetStartCgroup does nothing, because only Linux has cgroups.
+func SetStartCgroup(*syscall.SysProcAttr, *os.File) {}

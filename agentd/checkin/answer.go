@@ -10,15 +10,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// requestCertificateFirst is called instead of a check-in when the machine has no valid certificate to
+// postponeForCertificate is called instead of a check-in when the machine has no valid certificate to
 // present. It makes the worker request one, and the worker then triggers the check-in.
-func (l *Loop) requestCertificateFirst() {
+func (l *Loop) postponeForCertificate() {
 	trySignal(l.wakeWorker)
-	l.lastURL = l.planeURL
+	l.lastCheckInURL = l.planeURL
 	now := l.Now()
 	wait := l.pacer.delayAfterFailure()
 	l.dueAt = now.Add(wait)
-	l.recordResult(errExpired, now, wait)
+	l.recordCheckInResult(errCertificateExpired, now, wait)
 }
 
 // recordClockProblem records whether a wrong clock prevents this machine from reaching the plane. Any answer from the
@@ -52,32 +52,32 @@ func (l *Loop) recordUnauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unauthorizedCheckIn = true
-	l.readmission.refusals++
+	l.readmission.unauthorizedCheckIns++
 	trySignal(l.wakeWorker)
-	return l.deletionRevealed
+	return l.gateFetchSawDeletion
 }
 
-// handleFailure is called after a failed check-in. It returns the time until the next check-in.
-func (l *Loop) handleFailure(cred credential.Credential, err error, now time.Time) time.Duration {
+// handleCheckInFailure is called after a failed check-in. It returns the time until the next check-in.
+func (l *Loop) handleCheckInFailure(cred credential.Credential, err error, now time.Time) time.Duration {
 	var r *plane.Refusal
 	if !errors.As(err, &r) {
-		l.recordBearerUnanswered()
+		l.revertToCertificate()
 		return l.pacer.delayAfterFailure()
 	}
 
-	code, machine := r.Code, r.Machine
+	code, machine := r.Code, r.RevokedMachineID
 	if code == wire.CodeUnauthorized && l.recordUnauthorized() {
-		code, machine = wire.CodeRevoked, cred.Machine
+		code, machine = wire.CodeRevoked, cred.MachineID
 	}
 
 	switch {
-	case code == wire.CodeRevoked && machine == cred.Machine:
-		if l.revokedAt.IsZero() {
-			l.revokedAt = now
-			l.Log.Warn("the plane reports that this machine was deleted; asking again to confirm it", "machine", cred.Machine)
-		} else if now.Sub(l.revokedAt) >= l.pacer.revokedConfirmDelay() {
-			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.Machine)
-			if !l.Store.Status().Revoked {
+	case code == wire.CodeRevoked && machine == cred.MachineID:
+		if l.firstRevokedAnswerAt.IsZero() {
+			l.firstRevokedAnswerAt = now
+			l.Log.Warn("the plane reports that this machine was deleted; asking again to confirm it", "machine", cred.MachineID)
+		} else if now.Sub(l.firstRevokedAnswerAt) >= l.pacer.revokedConfirmDelay() {
+			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.MachineID)
+			if !l.Credentials.Status().Revoked {
 				// The plane normally refuses this final check-in too. But if the deletion was reported by mistake, the
 				// check-in gets through and tells people why the machine has gone silent (R11).
 				l.SendFinalCheckIn(wire.ReasonRevoked)
@@ -85,33 +85,33 @@ func (l *Loop) handleFailure(cred credential.Credential, err error, now time.Tim
 
 			l.recheckDeletionAt = now.Add(deletionRecheckInterval)
 			l.mu.Lock()
-			l.checkInsStopped = true
+			l.stoppedAsDeleted = true
 			l.mu.Unlock()
 
 			trySignal(l.wakeWorker)
-			return idleWait
+			return noCredentialWait
 		}
 
 		// Schedule the check-in that confirms the deletion. It must come at least l.pacer.revokedConfirmDelay() after this answer. The
 		// caller measures the returned wait from the start of this check-in, so add the duration of this check-in. The
 		// duration is clamped, in case the clock was set during the check-in.
-		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) + max(l.pacer.floor, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
+		return min(max(now.Sub(l.lastStartedAt), 0), l.pacer.revokedConfirmDelay()) + max(l.pacer.minInterval, l.pacer.revokedConfirmDelay()+l.pacer.revokedConfirmDelay()/20)
 	case r.Code == wire.CodeBehind:
-		l.revokedAt = time.Time{}
-		l.Store.MarkRefused(cred, r.Code)
-		soon := l.selectNextCandidate(auth{cred: cred})
+		l.firstRevokedAnswerAt = time.Time{}
+		l.Credentials.MarkRefused(cred, r.Code)
+		soon := l.advanceAuthChoice(checkInAuth{bearer: cred})
 		trySignal(l.wakeWorker)
-		if soon || !l.Store.IsNewest(cred) {
-			return l.pacer.floor // check in again soon, because another credential is likely to work
+		if soon || !l.Credentials.IsNewest(cred) {
+			return l.pacer.minInterval // check in again soon, because another credential is likely to work
 		}
 		return l.pacer.delayAfterRefusal()
 	case r.Code == wire.CodeUnauthorized:
-		l.revokedAt = time.Time{}
-		l.Store.MarkRefused(cred, r.Code)
-		soon := l.selectNextCandidate(auth{cred: cred})
+		l.firstRevokedAnswerAt = time.Time{}
+		l.Credentials.MarkRefused(cred, r.Code)
+		soon := l.advanceAuthChoice(checkInAuth{bearer: cred})
 		trySignal(l.wakeWorker)
 		if soon {
-			return l.pacer.floor
+			return l.pacer.minInterval
 		}
 		return l.pacer.delayAfterRefusal()
 	case r.RetryAfter > 0:
@@ -121,18 +121,18 @@ func (l *Loop) handleFailure(cred credential.Credential, err error, now time.Tim
 	return l.pacer.delayAfterFailure()
 }
 
-// recordResponse records the clock offset and the open requests (R16) from the plane's answer.
-func (l *Loop) recordResponse(a *wire.CheckAnswer, now time.Time, took time.Duration) {
+// recordOffsetAndRequests records the clock offset and the open requests (R16) from the plane's answer.
+func (l *Loop) recordOffsetAndRequests(a *wire.CheckAnswer, now time.Time, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lastAcceptedAt, l.acceptedElapsed = now, l.Clock.Elapsed()
-	l.recordOffset(a.PlaneTime, now, took)
-	l.requests = a.Requests
+	l.lastAcceptedAt, l.elapsedAtLastAccept = now, l.Clock.Elapsed()
+	l.recordClockOffset(a.PlaneTime, now, took)
+	l.openPlaneRequests = a.Requests
 }
 
-// recordOffset records the offset to the plane's clock. `at` is the plane's time in its answer, `now`
+// recordClockOffset records the offset to the plane's clock. `at` is the plane's time in its answer, `now`
 // is when the answer arrived, and `took` is how long the request took. The caller holds mu.
-func (l *Loop) recordOffset(at, now time.Time, took time.Duration) {
+func (l *Loop) recordClockOffset(at, now time.Time, took time.Duration) {
 	if at.IsZero() {
 		return
 	}
@@ -141,23 +141,23 @@ func (l *Loop) recordOffset(at, now time.Time, took time.Duration) {
 	// clock, which cannot be set.
 	off := at.Sub(now.Add(-took / 2))
 	l.clockOffset = &off
-	l.planeTime, l.planeElapsed = at.Add(took/2), l.Clock.Elapsed()
+	l.lastPlaneTime, l.elapsedAtPlaneTime = at.Add(took/2), l.Clock.Elapsed()
 
-	moved, elapsed := off-l.reportedOffset, l.Clock.Elapsed()
-	if l.OnClockSkew == nil || moved.Abs() <= skewThreshold {
+	moved, elapsed := off-l.lastNotifiedOffset, l.Clock.Elapsed()
+	if l.OnClockOffsetChange == nil || moved.Abs() <= skewThreshold {
 		return
 	}
 
-	// Rate-limit the OnClockSkew callback to one call per minSkewInterval. A skipped call leaves reportedOffset unchanged,
+	// Rate-limit the OnClockOffsetChange callback to one call per minSkewInterval. A skipped call leaves lastNotifiedOffset unchanged,
 	// so the next check-in tries again.
-	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockWasSet || since < 0 || since >= minSkewInterval {
-		l.reportedOffset, l.skewedElapsed, l.clockWasSet = off, elapsed, false
-		l.OnClockSkew()
+	if since := elapsed - l.elapsedAtOffsetNotice; l.lastNotifiedOffset == 0 || l.clockWasSet || since < 0 || since >= minSkewInterval {
+		l.lastNotifiedOffset, l.elapsedAtOffsetNotice, l.clockWasSet = off, elapsed, false
+		l.OnClockOffsetChange()
 	}
 }
 
-// recordResult records the result of a check-in, and logs it if it differs from the previous result.
-func (l *Loop) recordResult(err error, now time.Time, wait time.Duration) {
+// recordCheckInResult records the result of a check-in, and logs it if it differs from the previous result.
+func (l *Loop) recordCheckInResult(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -168,16 +168,16 @@ func (l *Loop) recordResult(err error, now time.Time, wait time.Duration) {
 
 	first := l.lastResult.At.IsZero()
 	changed := message != l.lastResult.Error
-	l.lastElapsed = l.Clock.Elapsed()
-	l.lastResult = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastURL}
+	l.elapsedAtLastCheckIn = l.Clock.Elapsed()
+	l.lastResult = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pacer.interval.Seconds(), URL: l.lastCheckInURL}
 
 	switch {
 	case err != nil && changed:
 		l.Log.Warn("check failed", "error", message)
 	case err == nil && (changed || first):
 		l.Log.Info("check succeeded", "interval", l.pacer.interval)
-		if l.pacer.testFloor > 0 {
-			l.Log.Warn("the plane has lowered the minimum time between checks; this setting is meant for test labs only", "floor", l.pacer.floor)
+		if l.pacer.labMinInterval > 0 {
+			l.Log.Warn("the plane has lowered the minimum time between checks; this setting is meant for test labs only", "floor", l.pacer.minInterval)
 		}
 	}
 }
@@ -188,5 +188,5 @@ func isRevokedError(err error, machine string) bool {
 		return slices.ContainsFunc(many.Unwrap(), func(err error) bool { return isRevokedError(err, machine) })
 	}
 	var r *plane.Refusal
-	return errors.As(err, &r) && r.Code == wire.CodeRevoked && machine != "" && r.Machine == machine
+	return errors.As(err, &r) && r.Code == wire.CodeRevoked && machine != "" && r.RevokedMachineID == machine
 }

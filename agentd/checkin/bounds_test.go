@@ -21,7 +21,7 @@ import (
 func paced(interval, minInterval, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{
-			Machine:    c.Machine,
+			Machine:    c.MachineID,
 			Generation: c.Generation,
 			IntervalS:  interval,
 			MinGapS:    minInterval,
@@ -39,7 +39,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 		"interval_s":  paced(month, 10, 0),
 		"min_gap_s":   paced(30, month, 0),
 		"both":        paced(month, month, 0),
-		"Retry-After": refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 15 * time.Minute}), // the maximum that package plane allows
+		"Retry-After": refuse(plane.Refusal{Code: wire.CodeBusy, HTTPStatus: 503, RetryAfter: 15 * time.Minute}), // the maximum that package plane allows
 	} {
 		withLoop(t, answer, func(l *Loop, p *fake) {
 			time.Sleep(2 * time.Hour)
@@ -86,22 +86,22 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 
 // A compromised plane falsely reports every machine as deleted.
 func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
-	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
+	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, HTTPStatus: 410, RevokedMachineID: "self"})
 	withLoop(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(72 * time.Hour)
-		if n := len(p.times()); !l.Store.Status().Revoked || n > 12 {
+		if n := len(p.times()); !l.Credentials.Status().Revoked || n > 12 {
 			t.Fatalf("%d checks of a deleted machine in three days", n)
 		}
 
 		p.set(ok(30))
 		time.Sleep(25 * time.Hour)
 		n := len(p.times())
-		if st := l.Store.Status(); st.Revoked || st.State != wire.CredentialOK {
+		if st := l.Credentials.Status(); st.Revoked || st.State != wire.CredentialOK {
 			t.Errorf("the machine did not return: %+v", st)
 		}
 
-		l.Store.Reload()
-		if l.Store.Status().Revoked {
+		l.Credentials.Reload()
+		if l.Credentials.Status().Revoked {
 			t.Error("the deletion is still recorded on the disk")
 		}
 
@@ -133,7 +133,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 }
 
 func TestSecondCheckInConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
-	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
+	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, HTTPStatus: 410, RevokedMachineID: "self"})
 	checkIns := func(firstTakes time.Duration) (n int) {
 		withLoop(t, func(i int, c credential.Credential) (*wire.CheckAnswer, error) {
 			if i == 1 {
@@ -153,7 +153,7 @@ func TestSecondCheckInConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
 }
 
 func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
-	own, former := &credential.Plane{URL: "https://new.example"}, &credential.Plane{URL: "https://Old.example:8443"}
+	own, former := &credential.PlaneConfig{URL: "https://new.example"}, &credential.PlaneConfig{URL: "https://Old.example:8443"}
 	for named, want := range map[string]string{
 		"https://new.example:9443":   "https://new.example:9443",
 		"https://old.example:9443":   "https://old.example:9443", // allowed, because a person has also confirmed the old URL
@@ -163,7 +163,7 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 		"https://\x00":               "https://new.example",
 		"https://new.example:999999": "https://new.example",
 	} {
-		if got := listenerURL(named, own, former); got != want {
+		if got := trustedListenerURL(named, own, former); got != want {
 			t.Errorf("%q becomes %q, want %q", named, got, want)
 		}
 	}
@@ -182,7 +182,7 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 			}
 		})
 
-		if at := l.Status().URL; at != "https://p.example:9443" {
+		if at := l.LastResult().URL; at != "https://p.example:9443" {
 			t.Errorf("the status says that checks go to %s", at)
 		}
 	})
@@ -210,13 +210,13 @@ func TestMachineReturnsAfterFalsePlaneTime(t *testing.T) { // R27
 func TestGateTokenIsNotSentToUnprovenURL(t *testing.T) { // R26
 	withLoop(t, ok(30), func(l *Loop, p *fake) {
 		var dialed []string
-		l.Dial = func(p credential.Plane, gate *wire.CredentialGate) (Plane, error) {
+		l.Dial = func(p credential.PlaneConfig, gate *wire.CredentialGate) (PlaneClient, error) {
 			if dialed = append(dialed, p.URL); gate != nil {
 				t.Errorf("%s gets the gate token", p.URL)
 			}
 			return &fake{}, nil
 		}
-		l.tryPlane(context.Background(), credential.Plane{URL: "https://next.example"}, &wire.Material{})
+		l.testNewPlane(context.Background(), credential.PlaneConfig{URL: "https://next.example"}, &wire.Material{})
 		if !slices.Equal(dialed, []string{"https://next.example"}) {
 			t.Errorf("the machine connected to %v, want only https://next.example", dialed)
 		}
@@ -244,12 +244,12 @@ func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 			}
 
 			s.Reload()
-			l := &Loop{Store: s, Dial: func(p credential.Plane, _ *wire.CredentialGate) (Plane, error) {
+			l := &Loop{Credentials: s, Dial: func(p credential.PlaneConfig, _ *wire.CredentialGate) (PlaneClient, error) {
 				asked = p.URL == "https://old.example"
 				return &fake{}, nil
 			}}
 
-			l.askPreviousPlane(t.Context())
+			l.seekAtPreviousPlane(t.Context())
 			return asked
 		}
 

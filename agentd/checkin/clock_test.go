@@ -35,7 +35,7 @@ func (h *host) source() clock.Source {
 				h.onRead()
 			}
 			ran := time.Since(h.began)
-			return clock.Reading{Wall: time.Now().Add(h.ahead + h.asleep).Round(0), Mono: ran, Boot: time.Hour + ran + h.asleep}
+			return clock.Reading{Wall: time.Now().Add(h.ahead + h.asleep).Round(0), Mono: ran, SinceBoot: time.Hour + ran + h.asleep}
 		},
 		Synced: func() bool { h.mu.Lock(); defer h.mu.Unlock(); return h.synced },
 	}
@@ -60,8 +60,8 @@ func onHost(t *testing.T, p *fake, f func(h *host, l *Loop)) {
 
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{began: time.Now(), synced: true}
-		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(), Clock: clock.New(h.source()),
-			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(), Clock: clock.New(h.source()),
+			Dial: func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil }}
 		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
@@ -133,7 +133,7 @@ func TestLastCheckInDoesNotWaitForClock(t *testing.T) { // R11, R27
 
 // Only an answer from the plane clears the clock problem. A failed connection does not.
 func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
-	off := &plane.ClockError{MinOffset: -time.Hour}
+	off := &plane.ClockError{MinSkew: -time.Hour}
 	p := &fake{answer: func(int, credential.Credential) (*wire.CheckAnswer, error) { return nil, off }}
 	onHost(t, p, func(h *host, l *Loop) {
 		if l.ClockProblem() == "" {
@@ -149,8 +149,8 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 		p.set(ok(60))
 		h.change(func() { h.ahead = time.Hour })
 		time.Sleep(wakeInterval + time.Second)
-		if s := l.ClockProblem(); s != "" || !l.Status().OK {
-			t.Errorf("ClockProblem: got %q, %+v; want no problem and an OK status", s, l.Status())
+		if s := l.ClockProblem(); s != "" || !l.LastResult().OK {
+			t.Errorf("ClockProblem: got %q, %+v; want no problem and an OK status", s, l.LastResult())
 		}
 	})
 }
@@ -176,23 +176,23 @@ func TestClockStepDoesNotChangeAgeOfLastCheckIn(t *testing.T) {
 		onHost(t, &fake{answer: ok(60)}, func(h *host, l *Loop) {
 			time.Sleep(5 * time.Second)
 			h.change(func() { h.ahead = step })
-			if age, ok := l.LastAcceptedAge(); l.Status().AgeS != 5 || age != 5*time.Second || !ok {
-				t.Errorf("after a step of %v, the last check was %vs ago and the last answer %v", step, l.Status().AgeS, age)
+			if age, ok := l.LastAcceptedAge(); l.LastResult().AgeS != 5 || age != 5*time.Second || !ok {
+				t.Errorf("after a step of %v, the last check was %vs ago and the last answer %v", step, l.LastResult().AgeS, age)
 			}
 		})
 	}
 }
 
-// The loop must limit its calls of OnClockSkew, because each call makes agentd run the probes, which takes much more work
+// The loop must limit its calls of OnClockOffsetChange, because each call makes agentd run the probes, which takes much more work
 // than a check-in.
 func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
-		l := &Loop{OnClockSkew: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
+		l := &Loop{OnClockOffsetChange: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
 		initSteady(l)
 
 		for i := range 60 { // for ten minutes
-			l.recordOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
+			l.recordClockOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
 			if i == 0 && n != 1 {
 				t.Error("the first wrong time was not reported at once")
 			}
@@ -203,10 +203,10 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 			t.Errorf("the probes ran %d times in ten minutes", n)
 		}
 
-		l.recordOffset(time.Now().Add(5*time.Hour), time.Now(), 0)
+		l.recordClockOffset(time.Now().Add(5*time.Hour), time.Now(), 0)
 		for _, set := range []bool{false, true} {
 			n, l.clockWasSet = 0, set
-			l.recordOffset(time.Now(), time.Now(), 0)
+			l.recordClockOffset(time.Now(), time.Now(), 0)
 			if set != (n == 1) {
 				t.Errorf("own clock set: %v, the probes ran %d times at once", set, n)
 			}
@@ -216,7 +216,7 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 
 func TestPlaneTimeOutlastsSettingOfClock(t *testing.T) { // R37
 	onHost(t, &fake{answer: ok(3600)}, func(h *host, l *Loop) {
-		l.recordResponse(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
+		l.recordOffsetAndRequests(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
 		h.change(func() { h.ahead, h.asleep = 1000*time.Hour, time.Minute })
 		if now, known := l.PlaneNow(); !known || time.Until(now) != time.Hour+time.Minute {
 			t.Errorf("the plane's time is %v, known %t", now, known)

@@ -12,7 +12,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 		for _, kind := range []string{wire.KindBearer, wire.KindMTLS, wire.KindBearer} {
 			r.ask(kind)
 			time.Sleep(2 * time.Minute)
-			c, cred, err := l.NewClient()
+			c, cred, err := l.NewDedicatedClient()
 			if err != nil {
 				t.Fatal(err)
 			}

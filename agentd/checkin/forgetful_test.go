@@ -28,12 +28,12 @@ func (p *rotatingFake) CheckIn(_ context.Context, c credential.Credential, _ wir
 	return answer, err
 }
 
-func (p *rotatingFake) Rotate(context.Context, credential.Credential, wire.RotateRequest) error {
+func (p *rotatingFake) RegisterNextSecret(context.Context, credential.Credential, wire.RotateRequest) error {
 	p.rotated.Store(true)
 	return errors.ErrUnsupported
 }
 
-func (p *rotatingFake) Material(context.Context, credential.Credential, string, int64) (*wire.Material, int64, error) {
+func (p *rotatingFake) FetchMaterial(context.Context, credential.Credential, string, int64) (*wire.Material, int64, error) {
 	p.fetched.Store(true)
 	return nil, 0, errors.ErrUnsupported
 }
@@ -50,11 +50,11 @@ func TestForgetfulDiskIgnoresRotations(t *testing.T) { // R21
 		synctest.Test(t, func(t *testing.T) {
 			p := new(rotatingFake)
 			l := &Loop{
-				Store:       store,
-				Body:        func() wire.CheckBody { return wire.CheckBody{} },
-				Log:         hclog.NewNullLogger(),
-				Dial:        func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil },
-				DiskForgets: func() bool { return forgets },
+				Credentials:        store,
+				BuildBody:          func() wire.CheckBody { return wire.CheckBody{} },
+				Log:                hclog.NewNullLogger(),
+				Dial:               func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil },
+				DiskResetsOnReboot: func() bool { return forgets },
 			}
 
 			initSteady(l)

@@ -52,14 +52,14 @@ func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.
 	w.checkIns = append(w.checkIns, version)
 	if !w.passes(w.gate) {
 		w.refused++
-		return nil, &plane.Refusal{Status: http.StatusUnauthorized, Code: wire.CodeUnauthorized}
+		return nil, &plane.Refusal{HTTPStatus: http.StatusUnauthorized, Code: wire.CodeUnauthorized}
 	}
 
 	if w.deleted {
-		return nil, &plane.Refusal{Status: http.StatusGone, Code: wire.CodeRevoked, Machine: c.Machine}
+		return nil, &plane.Refusal{HTTPStatus: http.StatusGone, Code: wire.CodeRevoked, RevokedMachineID: c.MachineID}
 	}
 
-	a := &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: 30, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}
+	a := &wire.CheckAnswer{Machine: c.MachineID, Generation: c.Generation, IntervalS: 30, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}
 	if want := w.accepts[0].Version; want != version {
 		a.WantMaterial = map[string]int64{wire.MaterialGate: want}
 	}
@@ -67,11 +67,11 @@ func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.
 	return a, nil
 }
 
-func (w gatedClient) Material(_ context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {
+func (w gatedClient) FetchMaterial(_ context.Context, c credential.Credential, kind string, version int64) (*wire.Material, int64, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.deleted {
-		return nil, 0, &plane.Refusal{Status: http.StatusGone, Code: wire.CodeRevoked, Machine: c.Machine}
+		return nil, 0, &plane.Refusal{HTTPStatus: http.StatusGone, Code: wire.CodeRevoked, RevokedMachineID: c.MachineID}
 	}
 	if v := w.accepts[0]; v.Version == version {
 		return &wire.Material{Kind: kind, Version: version, Value: v.Value}, 0, nil
@@ -79,7 +79,7 @@ func (w gatedClient) Material(_ context.Context, c credential.Credential, kind s
 	return nil, w.accepts[0].Version, nil
 }
 
-func (gatedClient) Rotate(context.Context, credential.Credential, wire.RotateRequest) error {
+func (gatedClient) RegisterNextSecret(context.Context, credential.Credential, wire.RotateRequest) error {
 	return nil
 }
 func (gatedClient) Close() {}
@@ -110,8 +110,10 @@ func throughGate(t *testing.T, p *gatedFake, held *wire.CredentialGate, f func(l
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
-			Dial: func(_ credential.Plane, g *wire.CredentialGate) (Plane, error) { return gatedClient{p, g}, nil }}
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+			Dial: func(_ credential.PlaneConfig, g *wire.CredentialGate) (PlaneClient, error) {
+				return gatedClient{p, g}, nil
+			}}
 		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
@@ -133,7 +135,7 @@ func TestGateRotationCausesNoRefusedCheckIn(t *testing.T) { // R9, R26
 		time.Sleep(2 * time.Minute)
 
 		checkIns, refused := p.seen()
-		if refused != 0 || checkIns[len(checkIns)-1] != 2 || len(checkIns) < 6 || len(checkIns) > 8 || l.Store.Status().GateVersion != 2 {
+		if refused != 0 || checkIns[len(checkIns)-1] != 2 || len(checkIns) < 6 || len(checkIns) > 8 || l.Credentials.Status().GateVersion != 2 {
 			t.Errorf("%v, %d refused", checkIns, refused)
 		}
 
@@ -155,7 +157,7 @@ func TestMachineWithOldGateTokenRecoversAfterOneRefusal(t *testing.T) { // R26
 			throughGate(t, p, held, func(l *Loop) {
 				time.Sleep(12 * time.Second)
 				checkIns, refused := p.seen()
-				if refused != 1 || len(checkIns) != 2 || checkIns[1] != 4 || l.Status() == nil || !l.Status().OK {
+				if refused != 1 || len(checkIns) != 2 || checkIns[1] != 4 || l.LastResult() == nil || !l.LastResult().OK {
 					t.Errorf("%v, %d refused", checkIns, refused)
 				}
 			})
@@ -170,12 +172,12 @@ func TestDeletedMachineWithOldGateTokenStops(t *testing.T) { // R22, R26
 	p := &gatedFake{accepts: []wire.CredentialGate{aToken(4)}, deleted: true}
 	throughGate(t, p, &old, func(l *Loop) {
 		time.Sleep(time.Minute)
-		if l.Store.Status().Revoked {
+		if l.Credentials.Status().Revoked {
 			t.Error("the machine stopped after one answer")
 		}
 
 		time.Sleep(10 * time.Minute)
-		if !l.Store.Status().Revoked {
+		if !l.Credentials.Status().Revoked {
 			t.Error("the machine did not stop")
 		}
 

@@ -47,18 +47,18 @@ func (h *hostile) time() time.Time {
 }
 
 func (h *hostile) err(machine string) error {
-	r := &plane.Refusal{Machine: machine}
+	r := &plane.Refusal{RevokedMachineID: machine}
 	switch h.IntN(7) {
 	case 0:
-		r.Code, r.Status = wire.CodeUnauthorized, 401
+		r.Code, r.HTTPStatus = wire.CodeUnauthorized, 401
 	case 1:
-		r.Code, r.Status = wire.CodeBehind, 409
+		r.Code, r.HTTPStatus = wire.CodeBehind, 409
 	case 2:
-		r.Code, r.Status = wire.CodeRevoked, 410
+		r.Code, r.HTTPStatus = wire.CodeRevoked, 410
 	case 3:
-		r.Code, r.Status, r.RetryAfter = wire.CodeBusy, 503, 15*time.Minute
+		r.Code, r.HTTPStatus, r.RetryAfter = wire.CodeBusy, 503, 15*time.Minute
 	case 4:
-		r.Status = 409
+		r.HTTPStatus = 409
 	case 5:
 		return expiredAlert
 	default:
@@ -76,11 +76,11 @@ func (h *hostile) checkIn(s side, c credential.Credential) (*wire.CheckAnswer, e
 	}
 
 	if !known || h.IntN(3) == 0 {
-		return nil, h.err(c.Machine)
+		return nil, h.err(c.MachineID)
 	}
 
 	h.keyUsed = h.keyUsed || s.source != nil && h.hasKey(s.source().Leaf.RawSubjectPublicKeyInfo)
-	a := &wire.CheckAnswer{Machine: c.Machine, Generation: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestFloorS: h.seconds(),
+	a := &wire.CheckAnswer{Machine: c.MachineID, Generation: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestFloorS: h.seconds(),
 		Mark: "m", PlaneTime: h.time(), WantMaterial: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
 	if h.IntN(2) == 0 {
 		at := h.time()
@@ -111,7 +111,7 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 
 	key := r.RawSubjectPublicKeyInfo
 	if known := bytes.Equal(key, s.key) || h.hasKey(key); !known && h.once && len(h.keys) > 0 || h.IntN(3) == 0 {
-		return nil, h.err(c.Machine)
+		return nil, h.err(c.MachineID)
 	} else if !known {
 		h.keys = append(h.keys, key)
 	}
@@ -121,7 +121,7 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
 
 	return &wire.CertificateAnswer{
-		Machine:   c.Machine,
+		Machine:   c.MachineID,
 		URL:       []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)],
 		IssuedAt:  h.time(),
 		ExpiresAt: h.time(),
@@ -148,7 +148,7 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 
 			r.withLock(func() { r.hostile = &hostile{Rand: mathrand.New(mathrand.NewPCG(seed, 0)), once: once} })
 			time.Sleep(3 * time.Hour)
-			deleted := l.Store.Status().Revoked
+			deleted := l.Credentials.Status().Revoked
 			r.withLock(func() { r.hostile, r.checkIns = nil, 0 })
 
 			within := 12 * time.Hour
@@ -160,7 +160,7 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 			r.withLock(func() {
 				if r.checkIns < 10 || time.Since(r.last) > time.Minute {
 					t.Errorf("seed %d: %d checks in %v after the plane was honest again, the last one %v ago; deleted: %t, mutual TLS: %t; %+v",
-						seed, r.checkIns, within, time.Since(r.last), deleted, r.mtls, l.Status())
+						seed, r.checkIns, within, time.Since(r.last), deleted, r.mtls, l.LastResult())
 				}
 			})
 		})

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	wakeInterval = 15 * time.Second
-	idleWait     = time.Hour // how long the loop waits if the machine has no credential or was deleted
+	wakeInterval     = 15 * time.Second
+	noCredentialWait = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
 	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
 	// an hour after agentd starts, because some machines run only a few hours a day. It then asks once a day,
@@ -31,13 +31,13 @@ const (
 	deletionRecheckTimeout  = 15 * time.Minute
 	deletionRecheckWindow   = 30 * 24 * time.Hour
 	finalCheckInTimeout     = 5 * time.Second // time limit for the last check-in before agentd stops
-	workTimeout             = time.Minute
+	followUpTimeout         = time.Minute
 	// firstCheckInWindow is how long the first check-in counts as under way. A loop without a credential never makes one.
 	firstCheckInWindow = time.Minute
 )
 
-// Plane is a client for the plane.
-type Plane interface {
+// PlaneClient is a client for the plane.
+type PlaneClient interface {
 	CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error)
 	credential.Rotator
 	Close()
@@ -45,30 +45,30 @@ type Plane interface {
 
 // Loop is the check-in loop of one run of agentd.
 type Loop struct {
-	Store *credential.Store
+	Credentials *credential.Store
 	// Dial returns a client for the given plane URL, trust roots and gate token. The loop calls it again after
 	// Reload.
-	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
-	// Body returns the content of a check-in. It must not access the disk.
-	Body func() wire.CheckBody
+	Dial func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error)
+	// BuildBody returns the content of a check-in. It must not access the disk.
+	BuildBody func() wire.CheckBody
 	// OnBlockerChange is called whenever a blocker may need to be raised or cleared: when the credential's state, the
 	// result of the last credential write, ClockProblem or CertificateProblem changes.
 	OnBlockerChange func()
-	// OnClockSkew is called when the clock offset to the plane has changed by more than `skewThreshold` since the
+	// OnClockOffsetChange is called when the clock offset to the plane has changed by more than `skewThreshold` since the
 	// previous call (or from zero, at first). Calls are at least `minSkewInterval` apart, unless the machine's clock
 	// was set in between. It must not block.
-	OnClockSkew func()
+	OnClockOffsetChange func()
 	// OnAccepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
 	// not block.
 	OnAccepted func(*wire.CheckAnswer)
 	// OnFailed, if it is not nil, is called after each check-in that fails. It must not block.
 	OnFailed func()
-	// OnWorkDone, if it is not nil, is called after the work that follows a check-in, which reads and may change the
+	// OnFollowUpDone, if it is not nil, is called after the work that follows a check-in, which reads and may change the
 	// credential files. It may use the disk.
-	OnWorkDone func()
-	// DiskForgets, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
+	OnFollowUpDone func()
+	// DiskResetsOnReboot, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
 	// then follows no request to rotate or to move, which would lock the machine out. It must not block.
-	DiskForgets func() bool
+	DiskResetsOnReboot func() bool
 	// SignReadmission, if it is not nil, adds the installation's digest and the signature to a request. It may use the disk.
 	SignReadmission func(planeURL string, req *wire.Readmission) error
 	// MutualTLS is nil if the machine can use only bearer tokens.
@@ -79,50 +79,50 @@ type Loop struct {
 	Clock *clock.Watcher
 	Now   func() time.Time // reads the wall clock; defaults to the time from Clock, or to time.Now
 
-	instanceID string
-	kick       chan struct{}
-	wakeWorker chan struct{}
-	reload     chan struct{}
-	redial     chan struct{} // signals that the gate token or the plane's URL changed
+	instanceID       string
+	checkInRequested chan struct{}
+	wakeWorker       chan struct{}
+	reload           chan struct{}
+	redial           chan struct{} // signals that the gate token or the plane's URL changed
 
 	// Only Run's goroutine uses these fields.
-	seq               uint64
-	mark              string
-	client            Plane
-	gateVersion       int64  // gate token version that l.client presents
-	planeURL          string // plane URL that l.client uses
-	lastURL           string // the URL to which the last check-in was sent
-	pacer             pacer
-	dueAt             time.Time
-	lastStartedAt     time.Time // when the last check-in began
-	revokedAt         time.Time // when the plane first answered `revoked`
-	recheckDeletionAt time.Time // when a deleted machine next asks the plane to confirm the deletion
+	seq                  uint64
+	lastPlaneMark        string
+	bearerClient         PlaneClient
+	clientGateVersion    int64  // gate token version that l.client presents
+	planeURL             string // plane URL that l.client uses
+	lastCheckInURL       string // the URL to which the last check-in was sent
+	pacer                pacer
+	dueAt                time.Time
+	lastStartedAt        time.Time // when the last check-in began
+	firstRevokedAnswerAt time.Time // when the plane first answered `revoked`
+	recheckDeletionAt    time.Time // when a deleted machine next asks the plane to confirm the deletion
 
 	mu                    sync.Mutex
 	lastResult            wire.LastCheck
-	lastElapsed           time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
-	initElapsed           time.Duration // Clock.Elapsed at Init
+	elapsedAtLastCheckIn  time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
+	elapsedAtInit         time.Duration // Clock.Elapsed at Init
 	lastAcceptedAt        time.Time
-	acceptedElapsed       time.Duration // Clock.Elapsed at the last accepted check-in
+	elapsedAtLastAccept   time.Duration // Clock.Elapsed at the last accepted check-in
 	clockProblem          string        // the result of ClockProblem
 	clockOffset           *time.Duration
-	planeTime             time.Time     // the plane's clock at its last answer
-	planeElapsed          time.Duration // Clock.Elapsed at that answer
-	reportedOffset        time.Duration // the offset when OnClockSkew was last called
-	skewedElapsed         time.Duration // Clock.Elapsed when OnClockSkew was last called
-	clockWasSet           bool          // the machine's clock has been set since OnClockSkew was last called
-	requests              wire.Requests
+	lastPlaneTime         time.Time     // the plane's clock at its last answer
+	elapsedAtPlaneTime    time.Duration // Clock.Elapsed at that answer
+	lastNotifiedOffset    time.Duration // the offset when OnClockOffsetChange was last called
+	elapsedAtOffsetNotice time.Duration // Clock.Elapsed when OnClockOffsetChange was last called
+	clockWasSet           bool          // the machine's clock has been set since OnClockOffsetChange was last called
+	openPlaneRequests     wire.Requests
 	wantGateVersion       int64                 // version of the gate token that the plane wants machines to use
-	wantVersions          map[string]int64      // for each kind of material, the version that the plane wants machines to use
+	wantSettingVersions   map[string]int64      // for each kind of material, the version that the plane wants machines to use
 	unansweredCount       int                   // check-ins in a row without an answer
-	mustAskPrevious       bool                  // the worker must ask the previous plane for newer signed statements
+	mustAskPreviousPlane  bool                  // the worker must ask the previous plane for newer signed statements
 	mustSeekStatement     bool                  // a check-in was refused, so the worker must look for a newer signed statement
 	acceptedCredential    credential.Credential // credential that the last accepted check-in presented
 	unauthorizedCheckIn   bool                  // a check-in was refused, possibly because of the gate token
-	deletionRevealed      bool                  // a request for the gate token revealed that this machine was deleted
+	gateFetchSawDeletion  bool                  // a request for the gate token revealed that this machine was deleted
 	readmission           readmissionBackoff
-	workerPlane           Plane
-	checkInsStopped       bool // the machine was deleted: no check-ins until recheckDeletionAt
+	workerClient          PlaneClient
+	stoppedAsDeleted      bool // the machine was deleted: no check-ins until recheckDeletionAt
 	acceptedAfterDeletion bool // the plane accepted a check-in although this machine is marked as deleted
 }
 
@@ -131,7 +131,7 @@ func (l *Loop) Init() {
 	var b [10]byte
 	rand.Read(b[:])
 	l.instanceID = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
-	l.kick, l.wakeWorker, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	l.checkInRequested, l.wakeWorker, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	l.pacer = newPacer()
 
 	switch {
@@ -148,7 +148,7 @@ func (l *Loop) Init() {
 	}
 
 	l.lastResult.IntervalS = l.pacer.interval.Seconds()
-	l.initElapsed = l.Clock.Elapsed()
+	l.elapsedAtInit = l.Clock.Elapsed()
 }
 
 // stripMonotonic removes the monotonic clock reading, which stops while the machine
@@ -158,10 +158,10 @@ func stripMonotonic(now func() time.Time) func() time.Time {
 }
 
 // CheckInSoon requests a check-in as soon as the minimum time between check-ins has passed (R10).
-func (l *Loop) CheckInSoon() { trySignal(l.kick) }
+func (l *Loop) CheckInSoon() { trySignal(l.checkInRequested) }
 
-// Reload tells the loop that Store and MutualTLS.Certs have reread their files.
-func (l *Loop) Reload() { trySignal(l.reload) }
+// NotifyReloaded tells the loop that Credentials and MutualTLS.Certs have reread their files.
+func (l *Loop) NotifyReloaded() { trySignal(l.reload) }
 
 func trySignal(ch chan struct{}) {
 	select {
@@ -170,8 +170,8 @@ func trySignal(ch chan struct{}) {
 	}
 }
 
-// Status returns the result of the last check-in, or nil before the first one.
-func (l *Loop) Status() *wire.LastCheck {
+// LastResult returns the result of the last check-in, or nil before the first one.
+func (l *Loop) LastResult() *wire.LastCheck {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lastResult.At.IsZero() {
@@ -179,7 +179,7 @@ func (l *Loop) Status() *wire.LastCheck {
 	}
 	last := l.lastResult
 	last.OKAt = wire.TimeOf(l.lastAcceptedAt)
-	last.AgeS = max(0, l.Clock.Elapsed()-l.lastElapsed).Seconds()
+	last.AgeS = max(0, l.Clock.Elapsed()-l.elapsedAtLastCheckIn).Seconds()
 	return &last
 }
 
@@ -188,14 +188,14 @@ func (l *Loop) Status() *wire.LastCheck {
 func (l *Loop) LastAcceptedAge() (age time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(0, l.Clock.Elapsed()-l.acceptedElapsed), !l.lastAcceptedAt.IsZero()
+	return max(0, l.Clock.Elapsed()-l.elapsedAtLastAccept), !l.lastAcceptedAt.IsZero()
 }
 
-// IsStarting reports whether the first check-in has no result yet.
-func (l *Loop) IsStarting() bool {
+// IsFirstCheckInPending reports whether the first check-in has no result yet.
+func (l *Loop) IsFirstCheckInPending() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.lastResult.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstCheckInWindow
+	return l.lastResult.At.IsZero() && l.Clock.Elapsed()-l.elapsedAtInit < firstCheckInWindow
 }
 
 // HasRecentCheckIn reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
@@ -227,7 +227,7 @@ func (l *Loop) ClockOffset() *time.Duration {
 func (l *Loop) PlaneNow() (now time.Time, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.planeTime.Add(l.Clock.Elapsed() - l.planeElapsed), l.clockOffset != nil
+	return l.lastPlaneTime.Add(l.Clock.Elapsed() - l.elapsedAtPlaneTime), l.clockOffset != nil
 }
 
 // Run makes check-ins until the context ends.
@@ -238,7 +238,7 @@ func (l *Loop) Run(ctx context.Context) {
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	wg.Go(func() { l.runWorker(wctx) })
+	wg.Go(func() { l.runFollowUpWorker(wctx) })
 	l.dueAt = l.Now()
 	l.initFromStore()
 
@@ -247,17 +247,17 @@ func (l *Loop) Run(ctx context.Context) {
 			return
 		}
 
-		l.recheckDeletion()
+		l.advanceDeletionRecheck()
 		cred, ok := l.credentialToPresent()
 		if !ok {
-			l.dueAt = l.Now().Add(idleWait)
+			l.dueAt = l.Now().Add(noCredentialWait)
 			continue
 		}
 
 		if a, ok := l.chooseAuth(cred); ok {
 			l.checkIn(ctx, a)
 		} else {
-			l.requestCertificateFirst()
+			l.postponeForCertificate()
 		}
 	}
 }
@@ -265,7 +265,7 @@ func (l *Loop) Run(ctx context.Context) {
 // waitUntilDue returns true when a check-in is due, and false when the context ended.
 func (l *Loop) waitUntilDue(ctx context.Context) bool {
 	for {
-		// Read the time before calling Poll. Otherwise, if the machine slept right after Look, the next check-in would
+		// Read the time before calling Poll. Otherwise, if the machine slept right after Poll, the next check-in would
 		// start without waiting for the clock to be synchronized.
 		now := l.Now()
 		// Compare the clocks before every wait, in case the wall clock was set during the last check-in. A check-in takes
@@ -273,8 +273,8 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 		// l.lastStartedAt is in the future, and the next check-in would wait until then.
 		if c := l.Clock.Poll(); c.IsSignificant() {
 			l.Log.Info("the machine slept or its clock was set", "slept", c.Slept.Round(time.Second), "stepped", c.Stepped.Round(time.Second))
-			if l.client != nil {
-				l.client.Close()
+			if l.bearerClient != nil {
+				l.bearerClient.Close()
 			}
 			if l.MutualTLS != nil {
 				l.MutualTLS.close()
@@ -282,20 +282,20 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 
 			// The agent accepts a deletion only after two `revoked` answers a minute apart. A clock step could make
 			// that minute seem to have passed, so forget the first answer.
-			l.dueAt, l.lastStartedAt, l.revokedAt = l.Now(), time.Time{}, time.Time{}
+			l.dueAt, l.lastStartedAt, l.firstRevokedAnswerAt = l.Now(), time.Time{}, time.Time{}
 			l.mu.Lock()
 			l.clockWasSet = true
 			l.mu.Unlock()
 			continue
 		}
 
-		if earliest := l.lastStartedAt.Add(l.pacer.floor); !l.lastStartedAt.IsZero() && l.dueAt.Before(earliest) {
+		if earliest := l.lastStartedAt.Add(l.pacer.minInterval); !l.lastStartedAt.IsZero() && l.dueAt.Before(earliest) {
 			l.dueAt = earliest
 		}
 
 		wait := l.dueAt.Sub(now)
 		if wait <= 0 {
-			if wait = l.Clock.SyncDelay(l.pacer.maxClockSyncWait()); wait == 0 {
+			if wait = l.Clock.NextSyncWait(l.pacer.maxClockSyncWait()); wait == 0 {
 				return ctx.Err() == nil
 			}
 		}
@@ -305,14 +305,14 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 		case <-ctx.Done():
 			t.Stop()
 			return false
-		case <-l.kick:
-			l.dueAt, l.pacer.wasCutShort = now, true
+		case <-l.checkInRequested:
+			l.dueAt, l.pacer.waitWasCutShort = now, true
 		case <-l.reload:
 			l.initFromStore()
-			l.pacer.failures, l.revokedAt = 0, time.Time{}
+			l.pacer.consecutiveFailures, l.firstRevokedAnswerAt = 0, time.Time{}
 			l.dueAt = now
 		case <-l.redial:
-			l.openClient()
+			l.reopenClient()
 		case <-t.C:
 		}
 
@@ -320,50 +320,50 @@ func (l *Loop) waitUntilDue(ctx context.Context) bool {
 	}
 }
 
-// initFromStore sets up the loop's state. Call it each time Store has read the credential files.
+// initFromStore sets up the loop's state. Call it each time Credentials has read the credential files.
 func (l *Loop) initFromStore() {
-	l.openClient()
+	l.reopenClient()
 	l.mu.Lock()
-	l.checkInsStopped = l.Store.Status().Revoked
+	l.stoppedAsDeleted = l.Credentials.Status().Revoked
 	l.mu.Unlock()
 	l.recheckDeletionAt = l.Now().Add(firstDeletionRecheck)
 }
 
-// recheckDeletion lets a deleted machine resume its check-ins at l.recheckDeletionAt, because the plane may have reported the
+// advanceDeletionRecheck lets a deleted machine resume its check-ins at l.recheckDeletionAt, because the plane may have reported the
 // deletion by mistake. The check-ins stop again if the plane does not answer in time.
-func (l *Loop) recheckDeletion() {
-	st, now := l.Store.Status(), l.Now()
+func (l *Loop) advanceDeletionRecheck() {
+	st, now := l.Credentials.Status(), l.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	switch {
 	case !st.Revoked || now.Before(l.recheckDeletionAt):
-	case !l.checkInsStopped: // the plane did not answer within deletionRecheckTimeout
-		l.checkInsStopped, l.recheckDeletionAt = true, now.Add(deletionRecheckInterval)
+	case !l.stoppedAsDeleted: // the plane did not answer within deletionRecheckTimeout
+		l.stoppedAsDeleted, l.recheckDeletionAt = true, now.Add(deletionRecheckInterval)
 	case now.Sub(st.RevokedAt) < deletionRecheckWindow:
 		l.Log.Info("asking the plane again whether this machine was deleted")
-		l.checkInsStopped, l.recheckDeletionAt = false, now.Add(deletionRecheckTimeout)
-		l.pacer, l.revokedAt = newPacer(), time.Time{}
+		l.stoppedAsDeleted, l.recheckDeletionAt = false, now.Add(deletionRecheckTimeout)
+		l.pacer, l.firstRevokedAnswerAt = newPacer(), time.Time{}
 	}
 }
 
-// openClient makes the client for the plane. The plane's URL and roots come from memory, because reading a file could
+// reopenClient makes the client for the plane. The plane's URL and roots come from memory, because reading a file could
 // block (R17).
-func (l *Loop) openClient() {
-	if l.client != nil {
-		l.client.Close()
-		l.client = nil
+func (l *Loop) reopenClient() {
+	if l.bearerClient != nil {
+		l.bearerClient.Close()
+		l.bearerClient = nil
 	}
 
 	if r := l.MutualTLS; r != nil {
 		r.close()
-		r.nextCandidate, r.refusalCount, r.unansweredCount = newest, 0, 0
+		r.nextAuthChoice, r.consecutiveRefusals, r.unansweredCount = newest, 0, 0
 	}
 
-	p, gate := l.Store.Plane()
-	l.gateVersion = 0
+	p, gate := l.Credentials.PlaneAndGate()
+	l.clientGateVersion = 0
 	if gate != nil {
-		l.gateVersion = gate.Version
+		l.clientGateVersion = gate.Version
 	}
 
 	if p != nil {
@@ -371,14 +371,14 @@ func (l *Loop) openClient() {
 		if err != nil {
 			l.Log.Error("cannot use the stored plane configuration", "error", err)
 		} else {
-			l.client, l.planeURL = c, p.URL
+			l.bearerClient, l.planeURL = c, p.URL
 		}
 	}
 
 	l.mu.Lock()
-	l.workerPlane = l.client
+	l.workerClient = l.bearerClient
 	if r := l.MutualTLS; r != nil {
-		r.acceptedAuth, r.sharedClient, r.mustRenew, r.certificateRefused, r.switchingToBearer = nil, nil, false, false, false
+		r.acceptedAuth, r.sharedClient, r.mustRenew, r.certRequestRefused, r.switchingToBearer = nil, nil, false, false, false
 	}
 	l.mu.Unlock()
 }
@@ -387,15 +387,15 @@ func (l *Loop) openClient() {
 // credential or no plane, or if the machine was deleted.
 func (l *Loop) credentialToPresent() (credential.Credential, bool) {
 	l.mu.Lock()
-	stopped := l.checkInsStopped
+	stopped := l.stoppedAsDeleted
 	l.mu.Unlock()
-	if l.client == nil || stopped {
+	if l.bearerClient == nil || stopped {
 		return credential.Credential{}, false
 	}
-	return l.Store.CredentialToPresent()
+	return l.Credentials.CredentialToPresent()
 }
 
-func (l *Loop) checkIn(ctx context.Context, a auth) {
+func (l *Loop) checkIn(ctx context.Context, a checkInAuth) {
 	l.lastStartedAt = l.Now()
 	began := time.Now()
 	l.seq++
@@ -403,7 +403,7 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 
 	client, err := l.clientFor(a)
 	if err == nil {
-		answer, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.ReportedRunning}))
+		answer, err = client.CheckIn(ctx, a.bearer, l.header(), l.encodeBody(a, wire.Lifecycle{State: wire.ReportedRunning}))
 	}
 	if ctx.Err() != nil {
 		return
@@ -413,27 +413,27 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 	var wait time.Duration
 	switch {
 	case err == nil:
-		l.revokedAt = time.Time{}
-		l.mark = answer.Mark
-		wait = l.pacer.delayAfterSuccess(answer, l.Store.InTestLab(answer.TestFloorS > 0))
+		l.firstRevokedAnswerAt = time.Time{}
+		l.lastPlaneMark = answer.Mark
+		wait = l.pacer.delayAfterSuccess(answer, l.Credentials.UpdateTestLabMode(answer.TestFloorS > 0))
 		l.recordAccepted(a, answer.Generation, now)
-		l.Store.MarkGateAccepted(l.gateVersion)
-		l.recordResponse(answer, now, time.Since(began))
+		l.Credentials.MarkGateAccepted(l.clientGateVersion)
+		l.recordOffsetAndRequests(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.acceptedCredential, l.wantGateVersion, l.wantVersions, l.unauthorizedCheckIn, l.deletionRevealed = a.cred, answer.WantMaterial[wire.MaterialGate], answer.WantMaterial, false, false
+		l.acceptedCredential, l.wantGateVersion, l.wantSettingVersions, l.unauthorizedCheckIn, l.gateFetchSawDeletion = a.bearer, answer.WantMaterial[wire.MaterialGate], answer.WantMaterial, false, false
 		l.readmission = readmissionBackoff{}
-		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Store.Status().Revoked
+		l.acceptedAfterDeletion = l.acceptedAfterDeletion || l.Credentials.Status().Revoked
 		l.mu.Unlock()
 
-		if l.OnAccepted != nil { // first, because the answer can change the result of DiskForgets
+		if l.OnAccepted != nil { // first, because the answer can change the result of DiskResetsOnReboot
 			l.OnAccepted(answer)
 		}
 		trySignal(l.wakeWorker)
-	case a.cert != nil:
-		wait = l.handleCertificateFailure(a, err, now)
+	case a.keyPair != nil:
+		wait = l.handleMTLSFailure(a, err, now)
 	default:
-		wait = l.handleFailure(a.cred, err, now)
+		wait = l.handleCheckInFailure(a.bearer, err, now)
 	}
 
 	if err != nil && l.OnFailed != nil {
@@ -443,29 +443,29 @@ func (l *Loop) checkIn(ctx context.Context, a auth) {
 	l.recordClockProblem(err)
 	l.countUnanswered(err)
 	l.dueAt = l.lastStartedAt.Add(wait)
-	l.recordResult(err, now, wait)
+	l.recordCheckInResult(err, now, wait)
 }
 
-var errExpired = errors.New("the client certificate has expired; requesting another one")
+var errCertificateExpired = errors.New("the client certificate has expired; requesting another one")
 
 func (l *Loop) header() wire.CheckHeader {
-	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, LastMark: l.mark, Clock: l.Now()}
+	return wire.CheckHeader{Instance: l.instanceID, Seq: l.seq, LastMark: l.lastPlaneMark, Clock: l.Now()}
 }
 
-// skewThreshold is how far the clock offset must move before OnClockSkew is called. Smaller changes are usually
+// skewThreshold is how far the clock offset must move before OnClockOffsetChange is called. Smaller changes are usually
 // caused by slow answers.
 const skewThreshold = 5 * time.Second
 
-// minSkewInterval is the minimum time between calls to OnClockSkew. Without it, a compromised plane could make the machine
+// minSkewInterval is the minimum time between calls to OnClockOffsetChange. Without it, a compromised plane could make the machine
 // run its probes after every check-in.
 const minSkewInterval = time.Minute
 
-// body returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
+// encodeBody returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
 // created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches
 // none of its requests.
-func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
-	b := l.Body()
-	b.Lifecycle, b.CheckURL = lifecycle, l.lastURL
+func (l *Loop) encodeBody(a checkInAuth, lifecycle wire.Lifecycle) []byte {
+	b := l.BuildBody()
+	b.Lifecycle, b.CheckURL = lifecycle, l.lastCheckInURL
 	if at := a.rotationRequestedAt(); !at.IsZero() {
 		b.EchoedRequests.Rotate = &at
 	}
@@ -480,7 +480,7 @@ func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 	}
 
 	out, err := json.Marshal(b)
-	if err != nil || len(out) > wire.MaxCheckBody { // cannot happen, because Body limits the other fields
+	if err != nil || len(out) > wire.MaxCheckBody { // cannot happen, because BuildBody limits the other fields
 		out, _ = json.Marshal(wire.CheckBody{Lifecycle: lifecycle})
 	}
 
@@ -508,7 +508,7 @@ func (l *Loop) SendFinalCheckIn(reason string) error {
 
 	a, ok := l.chooseAuth(cred)
 	if !ok {
-		return errExpired
+		return errCertificateExpired
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), finalCheckInTimeout)
@@ -521,7 +521,7 @@ func (l *Loop) SendFinalCheckIn(reason string) error {
 
 	for {
 		l.seq++
-		_, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}))
+		_, err = client.CheckIn(ctx, a.bearer, l.header(), l.encodeBody(a, wire.Lifecycle{State: wire.ReportedStopping, Reason: &reason}))
 		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
 		// check-in, because no later check-in would report the stop.
 		var r *plane.Refusal

@@ -53,7 +53,7 @@ func (f *fake) CheckIn(ctx context.Context, c credential.Credential, m wire.Chec
 	return answer(n, c)
 }
 
-func (f *fake) Rotate(context.Context, credential.Credential, wire.RotateRequest) error {
+func (f *fake) RegisterNextSecret(context.Context, credential.Credential, wire.RotateRequest) error {
 	return errors.New("this plane does not support rotation")
 }
 
@@ -77,15 +77,15 @@ func (f *fake) set(answer func(int, credential.Credential) (*wire.CheckAnswer, e
 
 func ok(interval float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
-		return &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: interval, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}, nil
+		return &wire.CheckAnswer{Machine: c.MachineID, Generation: c.Generation, IntervalS: interval, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}, nil
 	}
 }
 
 func refuse(r plane.Refusal) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		x := r
-		if x.Machine == "self" {
-			x.Machine = c.Machine
+		if x.RevokedMachineID == "self" {
+			x.RevokedMachineID = c.MachineID
 		}
 		return nil, &x
 	}
@@ -103,8 +103,8 @@ func withLoop(t *testing.T, answer func(int, credential.Credential) (*wire.Check
 
 	synctest.Test(t, func(t *testing.T) {
 		p := &fake{answer: answer}
-		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
-			Dial:            func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil },
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+			Dial:            func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil },
 			SignReadmission: func(string, *wire.Readmission) error { return nil }}
 		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -162,7 +162,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 	})
 
 	lab := func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
-		return &wire.CheckAnswer{Machine: c.Machine, IntervalS: 2, MinGapS: 1, TestFloorS: 1}, nil
+		return &wire.CheckAnswer{Machine: c.MachineID, IntervalS: 2, MinGapS: 1, TestFloorS: 1}, nil
 	}
 
 	withLoop(t, lab, func(l *Loop, p *fake) {
@@ -231,7 +231,7 @@ func TestStopIsReportedAfterDelay(t *testing.T) { // R11
 			began, first := time.Now(), len(p.times())+1
 			p.set(func(n int, cred credential.Credential) (*wire.CheckAnswer, error) {
 				if n == first {
-					return nil, &plane.Refusal{Code: wire.CodeBusy, Status: 429, RetryAfter: c.delay}
+					return nil, &plane.Refusal{Code: wire.CodeBusy, HTTPStatus: 429, RetryAfter: c.delay}
 				}
 				return ok(30)(n, cred)
 			})
@@ -243,7 +243,7 @@ func TestStopIsReportedAfterDelay(t *testing.T) { // R11
 }
 
 func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
-	withLoop(t, refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 2 * time.Minute}), func(l *Loop, p *fake) {
+	withLoop(t, refuse(plane.Refusal{Code: wire.CodeBusy, HTTPStatus: 503, RetryAfter: 2 * time.Minute}), func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
 		for _, g := range intervals(p.times()) {
 			if g < 2*time.Minute || g > 2*time.Minute+31*time.Second {
@@ -254,7 +254,7 @@ func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
 }
 
 func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
-	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"}), func(l *Loop, p *fake) {
+	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, HTTPStatus: 410, RevokedMachineID: "self"}), func(l *Loop, p *fake) {
 		l.CheckInSoon()
 		time.Sleep(30 * time.Second)
 		l.CheckInSoon() // a second `revoked` answer within a minute has no effect
@@ -268,22 +268,22 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		if d := at[len(at)-1].Sub(at[0]); d < time.Minute {
 			t.Fatalf("the machine accepted its deletion after %v, want at least a minute", d)
 		}
-		if !l.Store.Status().Revoked {
+		if !l.Credentials.Status().Revoked {
 			t.Fatal("the deletion was not recorded")
 		}
-		if _, ok := l.Store.CredentialToPresent(); !ok {
+		if _, ok := l.Credentials.CredentialToPresent(); !ok {
 			t.Fatal("the credential was discarded")
 		}
 	})
 
 	for name, r := range map[string]plane.Refusal{
-		"another machine": {Code: wire.CodeRevoked, Status: 410, Machine: wire.NewMachineID()},
-		"no machine":      {Code: wire.CodeRevoked, Status: 410},
-		"no code":         {Status: 410, Message: "gone"},
+		"another machine": {Code: wire.CodeRevoked, HTTPStatus: 410, RevokedMachineID: wire.NewMachineID()},
+		"no machine":      {Code: wire.CodeRevoked, HTTPStatus: 410},
+		"no code":         {HTTPStatus: 410, Message: "gone"},
 	} {
 		withLoop(t, refuse(r), func(l *Loop, p *fake) {
 			time.Sleep(time.Hour)
-			if l.Store.Status().Revoked || len(p.times()) < 50 {
+			if l.Credentials.Status().Revoked || len(p.times()) < 50 {
 				t.Errorf("%s: the checks ended", name)
 			}
 		})
@@ -293,10 +293,10 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		if n%2 == 0 {
 			return ok(60)(n, c)
 		}
-		return refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})(n, c)
+		return refuse(plane.Refusal{Code: wire.CodeRevoked, HTTPStatus: 410, RevokedMachineID: "self"})(n, c)
 	}, func(l *Loop, p *fake) {
 		time.Sleep(3 * time.Hour)
-		if l.Store.Status().Revoked {
+		if l.Credentials.Status().Revoked {
 			t.Error("a success between two revoked answers was ignored")
 		}
 	})
@@ -304,13 +304,13 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 
 func TestRefusalKeepsCredentialAndInterval(t *testing.T) { // R20, R22
 	for _, code := range []string{wire.CodeUnauthorized, wire.CodeBehind} {
-		withLoop(t, refuse(plane.Refusal{Code: code, Status: 401}), func(l *Loop, p *fake) {
+		withLoop(t, refuse(plane.Refusal{Code: code, HTTPStatus: 401}), func(l *Loop, p *fake) {
 			time.Sleep(time.Hour)
 			n := len(p.times())
 			if n < 100 || n > 140 {
 				t.Errorf("%s: %d tries in an hour at 30 s", code, n)
 			}
-			if _, ok := l.Store.CredentialToPresent(); !ok {
+			if _, ok := l.Credentials.CredentialToPresent(); !ok {
 				t.Errorf("%s: the credential was discarded", code)
 			}
 		})
@@ -354,9 +354,9 @@ func TestClockStepCausesCheckIn(t *testing.T) {
 		var mu sync.Mutex
 		var jumped time.Duration
 		p := &fake{answer: ok(3600)}
-		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
+		l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
 			Now:  func() time.Time { mu.Lock(); defer mu.Unlock(); return time.Now().Add(jumped) },
-			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
+			Dial: func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil }}
 		initSteady(l)
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -409,9 +409,9 @@ func TestClockStepDuringCheckInDelaysNoCheckIn(t *testing.T) {
 					return ok(60)(n, c)
 				}
 
-				l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
+				l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
 					Now:  func() time.Time { return time.Now().Add(time.Duration(jumped.Load())) },
-					Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
+					Dial: func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return p, nil }}
 				initSteady(l)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan struct{})
@@ -434,8 +434,8 @@ func TestCheckInBodySizeIsLimited(t *testing.T) {
 		for range 1000 {
 			many = append(many, wire.Blocker{Code: "x", Detail: string(make([]byte, 5000)), Remedy: string(make([]byte, 5000))})
 		}
-		l.Body = func() wire.CheckBody { return wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: many}} }
-		if b := l.body(auth{}, wire.Lifecycle{State: wire.ReportedRunning}); len(b) > wire.MaxCheckBody {
+		l.BuildBody = func() wire.CheckBody { return wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: many}} }
+		if b := l.encodeBody(checkInAuth{}, wire.Lifecycle{State: wire.ReportedRunning}); len(b) > wire.MaxCheckBody {
 			t.Errorf("%d bytes", len(b))
 		}
 	})

@@ -31,90 +31,90 @@ func (l *Loop) countUnanswered(err error) {
 
 	l.unansweredCount++
 	if n := l.unansweredCount; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousInterval == 0 {
-		l.mustAskPrevious = true
+		l.mustAskPreviousPlane = true
 		trySignal(l.wakeWorker)
 	}
 }
 
-// advancePlane applies signed statements that change the plane's URL or trust roots. See package credential for
+// applyPlaneStatements applies signed statements that change the plane's URL or trust roots. See package credential for
 // details.
-func (l *Loop) advancePlane(ctx context.Context, client Plane) {
+func (l *Loop) applyPlaneStatements(ctx context.Context, client PlaneClient) {
 	l.mu.Lock()
-	f, ok := l.preferMutual(client).(credential.Fetcher)
-	cred, want, seekStatement, askPrevious := l.acceptedCredential, l.wantVersions, l.mustSeekStatement, l.mustAskPrevious
-	l.mustSeekStatement, l.mustAskPrevious = false, false
+	f, ok := l.mtlsClientOr(client).(credential.MaterialFetcher)
+	cred, want, seekStatement, askPrevious := l.acceptedCredential, l.wantSettingVersions, l.mustSeekStatement, l.mustAskPreviousPlane
+	l.mustSeekStatement, l.mustAskPreviousPlane = false, false
 	l.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
+	ctx, cancel := context.WithTimeout(ctx, followUpTimeout)
 	defer cancel()
 
 	var moved bool
 	var err error
 	switch {
 	case askPrevious:
-		moved, err = l.askPreviousPlane(ctx)
+		moved, err = l.seekAtPreviousPlane(ctx)
 	case !ok:
 		return
 	case seekStatement:
-		p, _ := l.Store.Plane()
-		each := l.fallbackAt(p, client)
+		p, _ := l.Credentials.PlaneAndGate()
+		each := l.newMultiAuthFetcher(p, client)
 		defer each.close()
-		moved, err = l.Store.SeekStatement(ctx, each, l.tryPlane)
-	case l.diskForgets(): // the plane must not count on the move
+		moved, err = l.Credentials.ApplyNewerStatement(ctx, each, l.testNewPlane)
+	case l.diskResetsOnReboot(): // the plane must not count on the move
 		return
 	default:
-		moved, err = l.Store.AdvancePlane(ctx, f, cred, want, l.tryPlane)
+		moved, err = l.Credentials.ApplyWantedStatement(ctx, f, cred, want, l.testNewPlane)
 	}
 	if err != nil && ctx.Err() == nil && !seekStatement && !askPrevious {
 		l.Log.Warn("cannot apply a signed statement", "error", err)
 	}
 
 	if moved {
-		st := l.Store.Status()
-		l.Log.Info("applied a signed statement", "plane", st.PlaneURL, "have", st.AppliedVersions)
+		st := l.Credentials.Status()
+		l.Log.Info("applied a signed statement", "plane", st.PlaneURL, "have", st.StatementVersions)
 		trySignal(l.redial)
 		l.CheckInSoon()
 	}
 }
 
-// askPreviousPlane requests newer signed statements from the previous plane, because the current
+// seekAtPreviousPlane requests newer signed statements from the previous plane, because the current
 // plane does not answer.
-func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
-	before := l.Store.PreviousPlane()
+func (l *Loop) seekAtPreviousPlane(ctx context.Context) (moved bool, err error) {
+	before := l.Credentials.PreviousPlane()
 	if before == nil {
 		return false, nil
 	}
 
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
-	var bearer Plane
-	if l.Store.TrustsPreviousPlane() {
+	var bearer PlaneClient
+	if l.Credentials.TrustsPreviousPlane() {
 		if bearer, err = l.Dial(*before, nil); err != nil {
 			return false, err
 		}
 		defer bearer.Close()
 	}
 
-	each := l.fallbackAt(before, bearer)
+	each := l.newMultiAuthFetcher(before, bearer)
 	defer each.close()
 
 	each.bearerOnlyIfRejected = true
-	return l.Store.SeekStatementAtPrevious(ctx, each, l.tryPlane)
+	return l.Credentials.ApplyStatementFromPrevious(ctx, each, l.testNewPlane)
 }
 
-// likelyKeyPair returns the certificate that the plane has last accepted, or else the one that the machine would present. It
+// acceptedOrPresentedKey returns the certificate that the plane has last accepted, or else the one that the machine would present. It
 // returns nil if the machine uses its bearer token.
-func (l *Loop) likelyKeyPair() *certificate.KeyPair {
+func (l *Loop) acceptedOrPresentedKey() *certificate.KeyPair {
 	if h := l.acceptedKeyPair(); h != nil || l.MutualTLS == nil {
 		return h
 	}
 	return l.MutualTLS.Certs.KeyToPresent()
 }
 
-// tryPlane checks that the plane at p.URL recognizes this machine. With mutual TLS, it requests a certificate;
+// testNewPlane checks that the plane at p.URL recognizes this machine. With mutual TLS, it requests a certificate;
 // otherwise it requests the signed statement m. Neither request needs the gate token, which the machine sends
 // only to a URL that has already worked.
-func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Material) error {
+func (l *Loop) testNewPlane(ctx context.Context, p credential.PlaneConfig, m *wire.Material) error {
 	client, err := l.Dial(p, nil)
 	if err != nil {
 		return err
@@ -122,8 +122,8 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 	defer client.Close()
 
 	err = errors.New("this machine has no credential to present")
-	for _, cred := range l.Store.Candidates() {
-		if err = l.tryCredential(ctx, client, cred, p.URL, m); !isCredentialRefusal(err) {
+	for _, cred := range l.Credentials.CredentialsToTry() {
+		if err = l.testPlaneWithCredential(ctx, client, cred, p.URL, m); !isCredentialRefusal(err) {
 			break
 		}
 	}
@@ -138,21 +138,21 @@ func isCredentialRefusal(err error) bool {
 	return errors.As(err, &r) && (r.Code == wire.CodeUnauthorized || r.Code == wire.CodeBehind || r.Code == wire.CodeRevoked)
 }
 
-// tryCredential makes the request of tryPlane with one credential.
-func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.Credential, url string, m *wire.Material) error {
+// testPlaneWithCredential makes the request of testNewPlane with one credential.
+func (l *Loop) testPlaneWithCredential(ctx context.Context, client PlaneClient, cred credential.Credential, url string, m *wire.Material) error {
 	if h := l.acceptedKeyPair(); h != nil {
-		return l.certifyAt(ctx, client, cred, h, url)
+		return l.obtainCertificateAt(ctx, client, cred, h, url)
 	}
 
-	f, ok := client.(credential.Fetcher)
+	f, ok := client.(credential.MaterialFetcher)
 	if !ok {
 		return errors.New("this client cannot request signed statements")
 	}
 
-	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
+	got, want, err := f.FetchMaterial(ctx, cred, m.Kind, m.Version)
 	// After a refused check-in, a machine with a certificate does not know which of its credentials the plane accepts.
-	if h := l.likelyKeyPair(); h != nil && errors.As(err, new(*plane.Refusal)) {
-		return l.certifyAt(ctx, client, cred, h, url)
+	if h := l.acceptedOrPresentedKey(); h != nil && errors.As(err, new(*plane.Refusal)) {
+		return l.obtainCertificateAt(ctx, client, cred, h, url)
 	}
 
 	switch {

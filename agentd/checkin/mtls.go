@@ -16,15 +16,15 @@ import (
 
 // Certifier requests a client certificate. It authenticates with a bearer token.
 type Certifier interface {
-	Certify(ctx context.Context, cred credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error)
+	RequestCertificate(ctx context.Context, cred credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error)
 }
 
-// MutualPlane is a client that presents a client certificate.
-type MutualPlane interface {
-	Plane
+// MutualTLSClient is a client that presents a client certificate.
+type MutualTLSClient interface {
+	PlaneClient
 	Certifier
-	// Reach tests the connection. It changes nothing on the plane.
-	Reach(ctx context.Context) error
+	// CheckConnection tests the connection. It changes nothing on the plane.
+	CheckConnection(ctx context.Context) error
 }
 
 // MutualTLS is the part of the loop that uses client certificates. Package
@@ -39,26 +39,26 @@ type MutualTLS struct {
 	Certs *certificate.Store
 	// Dial makes a client for the listener at url. With each request, the client presents the
 	// certificate that source() returns.
-	Dial func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualPlane, error)
+	Dial func(p credential.PlaneConfig, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualTLSClient, error)
 
 	certToPresent atomic.Pointer[tls.Certificate] // the certificate that the next request presents
 
 	// Only Run's goroutine uses these fields.
-	nextCandidate   candidate // the key or token to use in the next check-in
-	refusalCount    int       // number of refused check-ins in a row
-	unansweredCount int       // check-ins in a row that got no answer
-	client          MutualPlane
-	listenerURL     string
+	nextAuthChoice      authChoice // the key or token to use in the next check-in
+	consecutiveRefusals int        // number of refused check-ins in a row
+	unansweredCount     int        // check-ins in a row that got no answer
+	client              MutualTLSClient
+	listenerURL         string
 
 	// Guarded by the loop's mu.
-	acceptedAuth        *auth        // what the last accepted check-in presented; nil after a refusal
-	mustRenew           bool         // request a new certificate, even if the current one is valid
-	renewEarlierKey     bool         // when renewing, use an earlier key instead of the current one
-	listenerUnreachable bool         // the last two or more check-ins got no answer from the listener
-	switchOffer         *switchOffer // set by the last renewal
-	certificateRefused  bool         // the plane refused the last certificate request
-	switchingToBearer   bool         // present the next-generation bearer token
-	sharedClient        MutualPlane
+	acceptedAuth        *checkInAuth       // what the last accepted check-in presented; nil after a refusal
+	mustRenew           bool               // request a new certificate, even if the current one is valid
+	renewEarlierKey     bool               // when renewing, use an earlier key instead of the current one
+	listenerUnreachable bool               // the last two or more check-ins got no answer from the listener
+	bearerSwitchOffer   *bearerSwitchOffer // set by the last renewal
+	certRequestRefused  bool               // the plane refused the last certificate request
+	switchingToBearer   bool               // present the next-generation bearer token
+	sharedClient        MutualTLSClient
 	certificateProblem  string // why the machine cannot use its certificate
 }
 
@@ -83,22 +83,22 @@ func (l *Loop) setCertificateProblem(problem string) {
 	}
 }
 
-// candidate selects the key or token that the next check-in presents. After a lost answer, the machine does not
+// authChoice selects the key or token that the next check-in presents. After a lost answer, the machine does not
 // know which of them the plane accepts, so it tries each in turn.
-type candidate int
+type authChoice int
 
 const (
-	newest candidate = iota // the newest credential that has worked; this is the default until the plane refuses a check-in
+	newest authChoice = iota // the newest credential that has worked; this is the default until the plane refuses a check-in
 	nextKey
 	currentKey
 	bearerToken
 )
 
-func (l *Loop) candidateOf(a auth) candidate {
+func (l *Loop) authChoiceOf(a checkInAuth) authChoice {
 	switch {
-	case a.cert == nil:
+	case a.keyPair == nil:
 		return bearerToken
-	case a.cert.HasSameKey(l.MutualTLS.Certs.Next()):
+	case a.keyPair.HasSameKey(l.MutualTLS.Certs.StagedKey()):
 		return nextKey
 	default:
 		return currentKey
@@ -108,37 +108,37 @@ func (l *Loop) candidateOf(a auth) candidate {
 // keyPairToPresent returns the key and certificate for the next check-in, or nil if the check-in presents the bearer
 // token.
 func (r *MutualTLS) keyPairToPresent() *certificate.KeyPair {
-	switch next := r.Certs.Next(); {
-	case r.nextCandidate == newest:
+	switch next := r.Certs.StagedKey(); {
+	case r.nextAuthChoice == newest:
 		return r.Certs.KeyToPresent()
-	case r.nextCandidate == nextKey && next != nil && next.TLS != nil:
+	case r.nextAuthChoice == nextKey && next != nil && next.TLSCert != nil:
 		return next
-	case r.nextCandidate <= currentKey:
-		return r.Certs.Current()
+	case r.nextAuthChoice <= currentKey:
+		return r.Certs.CurrentKey()
 	default:
 		return nil
 	}
 }
 
-// auth is what a check-in authenticates with: a client certificate or, if cert is nil,
+// checkInAuth is what a check-in authenticates with: a client certificate or, if cert is nil,
 // the bearer token in cred.
-type auth struct {
-	cred credential.Credential
-	cert *certificate.KeyPair
+type checkInAuth struct {
+	bearer  credential.Credential
+	keyPair *certificate.KeyPair
 }
 
 // rotationRequestedAt returns the timestamp of the rotation request that led to this key or token, or zero if no rotation
 // was requested.
-func (a auth) rotationRequestedAt() time.Time {
-	if a.cert != nil {
-		return a.cert.RotationRequestedAt
+func (a checkInAuth) rotationRequestedAt() time.Time {
+	if a.keyPair != nil {
+		return a.keyPair.RotationRequestedAt
 	}
-	return a.cred.RotationRequestedAt
+	return a.bearer.RotationRequestedAt
 }
 
-// planeNow returns the time on the plane's clock. If the clock offset is not known yet, it returns this
+// planeOrLocalTime returns the time on the plane's clock. If the clock offset is not known yet, it returns this
 // machine's time.
-func (l *Loop) planeNow() time.Time {
+func (l *Loop) planeOrLocalTime() time.Time {
 	if now, known := l.PlaneNow(); known {
 		return now
 	}
@@ -147,54 +147,54 @@ func (l *Loop) planeNow() time.Time {
 
 // chooseAuth returns the certificate or token for the next check-in. It returns false if the machine must first get a
 // new certificate.
-func (l *Loop) chooseAuth(cred credential.Credential) (auth, bool) {
+func (l *Loop) chooseAuth(cred credential.Credential) (checkInAuth, bool) {
 	r := l.MutualTLS
 	if r == nil {
-		return auth{cred: cred}, true
+		return checkInAuth{bearer: cred}, true
 	}
 
 	h := r.keyPairToPresent()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if r.switchingToBearer || r.certificateRefused || h == nil {
-		return auth{cred: cred}, true
+	if r.switchingToBearer || r.certRequestRefused || h == nil {
+		return checkInAuth{bearer: cred}, true
 	}
 
 	offset := time.Duration(0)
 	if l.clockOffset != nil {
 		offset = *l.clockOffset
 	}
-	if r.Certs.IsUsable(h, l.Now().Add(offset)) {
-		return auth{cred: cred, cert: h}, true
+	if r.Certs.HasUsableCertificate(h, l.Now().Add(offset)) {
+		return checkInAuth{bearer: cred, keyPair: h}, true
 	}
 
 	r.mustRenew, r.acceptedAuth = true, nil
-	return auth{}, false
+	return checkInAuth{}, false
 }
 
 // clientFor returns a client that presents the given certificate or bearer token.
-func (l *Loop) clientFor(a auth) (Plane, error) {
-	if a.cert == nil {
-		l.lastURL = l.planeURL
-		return l.client, nil
+func (l *Loop) clientFor(a checkInAuth) (PlaneClient, error) {
+	if a.keyPair == nil {
+		l.lastCheckInURL = l.planeURL
+		return l.bearerClient, nil
 	}
 
 	r := l.MutualTLS
-	p, gate := l.Store.Plane()
+	p, gate := l.Credentials.PlaneAndGate()
 	if p == nil {
 		return nil, errors.New("the data directory no longer contains the plane's URL")
 	}
 
-	l.lastURL = listenerURL(a.cert.ListenerURL, p, l.Store.PreviousPlane())
-	r.certToPresent.Store(a.cert.TLS)
-	if r.client == nil || r.listenerURL != l.lastURL {
+	l.lastCheckInURL = trustedListenerURL(a.keyPair.MTLSListenerURL, p, l.Credentials.PreviousPlane())
+	r.certToPresent.Store(a.keyPair.TLSCert)
+	if r.client == nil || r.listenerURL != l.lastCheckInURL {
 		r.close()
-		c, err := r.Dial(*p, gate, l.lastURL, r.certToPresent.Load)
+		c, err := r.Dial(*p, gate, l.lastCheckInURL, r.certToPresent.Load)
 		if err != nil {
 			return nil, err
 		}
-		r.client, r.listenerURL = c, l.lastURL
+		r.client, r.listenerURL = c, l.lastCheckInURL
 	}
 
 	l.mu.Lock()
@@ -217,19 +217,19 @@ func (l *Loop) acceptedKeyPair() *certificate.KeyPair {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if by := l.MutualTLS.acceptedAuth; by != nil && by.cert != nil && by.cert.TLS != nil {
-		return by.cert
+	if by := l.MutualTLS.acceptedAuth; by != nil && by.keyPair != nil && by.keyPair.TLSCert != nil {
+		return by.keyPair
 	}
 	return nil
 }
 
 // recordAccepted records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
 // the bearer token's current generation, according to the plane.
-func (l *Loop) recordAccepted(a auth, generation int64, now time.Time) {
-	if a.cert == nil {
-		l.Store.MarkAccepted(a.cred, now)
+func (l *Loop) recordAccepted(a checkInAuth, generation int64, now time.Time) {
+	if a.keyPair == nil {
+		l.Credentials.MarkAccepted(a.bearer, now)
 	} else {
-		l.Store.MarkCertificateAccepted(a.cred.Machine, generation, a.cert.KeyID(), now)
+		l.Credentials.MarkCertificateAccepted(a.bearer.MachineID, generation, a.keyPair.KeyID(), now)
 	}
 
 	r := l.MutualTLS
@@ -237,80 +237,80 @@ func (l *Loop) recordAccepted(a auth, generation int64, now time.Time) {
 		return
 	}
 
-	r.nextCandidate, r.refusalCount, r.unansweredCount = newest, 0, 0
+	r.nextAuthChoice, r.consecutiveRefusals, r.unansweredCount = newest, 0, 0
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	r.acceptedAuth = &a
 	r.listenerUnreachable = false
-	r.switchingToBearer, r.certificateRefused = false, false
-	if a.cert == nil {
+	r.switchingToBearer, r.certRequestRefused = false, false
+	if a.keyPair == nil {
 		r.mustRenew = false
 	}
 }
 
-// selectNextCandidate records that the plane refused the given certificate or bearer token, and selects the
+// advanceAuthChoice records that the plane refused the given certificate or bearer token, and selects the
 // next candidate. It returns true if the next check-in should follow at once instead of after an
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
-func (l *Loop) selectNextCandidate(a auth) (soon bool) {
+func (l *Loop) advanceAuthChoice(a checkInAuth) (soon bool) {
 	r := l.MutualTLS
 	if r == nil || (r.Certs.KeyToPresent() == nil && len(r.Certs.EarlierKeys()) == 0) {
 		return false
 	}
 
-	if r.nextCandidate = l.candidateOf(a) + 1; r.nextCandidate > bearerToken {
-		r.nextCandidate = nextKey
+	if r.nextAuthChoice = l.authChoiceOf(a) + 1; r.nextAuthChoice > bearerToken {
+		r.nextAuthChoice = nextKey
 	}
 
-	r.refusalCount++
+	r.consecutiveRefusals++
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	r.acceptedAuth, r.switchingToBearer, r.certificateRefused = nil, false, false
+	r.acceptedAuth, r.switchingToBearer, r.certRequestRefused = nil, false, false
 	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
 	// refused all current credentials, request a certificate for an earlier key.
-	if a.cert == nil && (r.Certs.KeyToPresent() == nil || (r.refusalCount > 2 && len(r.Certs.EarlierKeys()) > 0)) {
+	if a.keyPair == nil && (r.Certs.KeyToPresent() == nil || (r.consecutiveRefusals > 2 && len(r.Certs.EarlierKeys()) > 0)) {
 		r.mustRenew, r.renewEarlierKey = true, true
 	}
 
-	return r.refusalCount <= 2
+	return r.consecutiveRefusals <= 2
 }
 
-// recordBearerUnanswered records that a check-in with the bearer token got no answer. The plane may still have received that
+// revertToCertificate records that a check-in with the bearer token got no answer. The plane may still have received that
 // check-in, in which case it no longer accepts the client certificate. To find out, the machine presents the certificate
 // in the next check-in.
-func (l *Loop) recordBearerUnanswered() {
+func (l *Loop) revertToCertificate() {
 	if l.MutualTLS == nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.MutualTLS.switchingToBearer, l.MutualTLS.certificateRefused = false, false
+	l.MutualTLS.switchingToBearer, l.MutualTLS.certRequestRefused = false, false
 }
 
 // maxUnansweredPerRenewal is the most unanswered check-ins between two renewals.
 const maxUnansweredPerRenewal = 16
 
-// handleCertificateFailure is called after a failed check-in that presented a certificate. It returns the
+// handleMTLSFailure is called after a failed check-in that presented a certificate. It returns the
 // time until the next check-in.
-func (l *Loop) handleCertificateFailure(a auth, err error, now time.Time) time.Duration {
+func (l *Loop) handleMTLSFailure(a checkInAuth, err error, now time.Time) time.Duration {
 	r := l.MutualTLS
 	var no *plane.Refusal
 	switch {
 	case errors.As(err, &no) && (no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind):
 		if no.Code == wire.CodeUnauthorized && l.recordUnauthorized() {
-			return l.handleFailure(a.cred, err, now)
+			return l.handleCheckInFailure(a.bearer, err, now)
 		}
-		l.revokedAt = time.Time{}
-		r.Certs.MarkRefused(a.cert, false)
-		if l.selectNextCandidate(a) {
-			return l.pacer.floor
+		l.firstRevokedAnswerAt = time.Time{}
+		r.Certs.MarkConnectionFailed(a.keyPair, false)
+		if l.advanceAuthChoice(a) {
+			return l.pacer.minInterval
 		}
 		return l.pacer.delayAfterRefusal()
 	case errors.As(err, &no):
-		return l.handleFailure(a.cred, err, now)
+		return l.handleCheckInFailure(a.bearer, err, now)
 	case isHandshakeRefusal(err): // the certificate has expired, or the plane does not know it
-		r.Certs.MarkRefused(a.cert, true)
+		r.Certs.MarkConnectionFailed(a.keyPair, true)
 		l.mu.Lock()
 		r.acceptedAuth = nil
 		l.mu.Unlock()
@@ -318,8 +318,8 @@ func (l *Loop) handleCertificateFailure(a auth, err error, now time.Time) time.D
 		return l.pacer.delayAfterFailure()
 	}
 
-	r.Certs.MarkRefused(a.cert, false)
-	r.nextCandidate = newest
+	r.Certs.MarkConnectionFailed(a.keyPair, false)
+	r.nextAuthChoice = newest
 
 	// The listener may have moved, or a firewall may block it. Request a certificate, because that tells the plane, and the answer
 	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
@@ -353,10 +353,10 @@ func (l *Loop) renewSoon() {
 
 // advanceRotation is called by the worker. It continues a rotation after an accepted check-in,
 // and requests a certificate after a refusal.
-func (l *Loop) advanceRotation(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
+func (l *Loop) advanceRotation(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	r := l.MutualTLS
 	if r == nil {
-		return l.Store.AdvanceRotation(ctx, client, req.Rotate)
+		return l.Credentials.AdvanceRotation(ctx, client, req.Rotate)
 	}
 
 	l.mu.Lock()
@@ -367,40 +367,40 @@ func (l *Loop) advanceRotation(ctx context.Context, client Plane, req wire.Reque
 	l.mu.Unlock()
 
 	switch {
-	case by != nil && by.cert == nil:
-		return l.advanceAfterBearer(ctx, client, req)
+	case by != nil && by.keyPair == nil:
+		return l.rotateAfterBearerCheckIn(ctx, client, req)
 	case by != nil && mutual != nil:
-		if moved, err = l.advanceAfterCertificate(ctx, client, mutual, by.cert, req); err != nil || moved || !renew {
+		if moved, err = l.rotateAfterMTLSCheckIn(ctx, client, mutual, by.keyPair, req); err != nil || moved || !renew {
 			return moved, err
 		}
 	case !renew:
 		return false, nil
 	}
 
-	if moved, err = l.renewNow(ctx, client); err != nil {
+	if moved, err = l.renewCurrentOrEarlier(ctx, client); err != nil {
 		return moved, err
 	}
 
-	switched, err := l.switchByRenewal(ctx, client)
+	switched, err := l.switchToBearerIfOffered(ctx, client)
 	return moved || switched, err
 }
 
-// advanceAfterBearer runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
-// from then on, so advanceAfterBearer retires it. If a person asked for mutual TLS, advanceAfterBearer creates a new key.
-func (l *Loop) advanceAfterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
+// rotateAfterBearerCheckIn runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
+// from then on, so rotateAfterBearerCheckIn retires it. If a person asked for mutual TLS, rotateAfterBearerCheckIn creates a new key.
+func (l *Loop) rotateAfterBearerCheckIn(ctx context.Context, client PlaneClient, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS
 	if !wantsMTLS {
 		l.setCertificateProblem("")
 	}
 
-	if h := certs.Next(); h != nil && !wantsMTLS {
+	if h := certs.StagedKey(); h != nil && !wantsMTLS {
 		if err := certs.AbandonNext(); err != nil {
 			return false, err
 		}
 	}
 
-	if certs.Current() != nil {
+	if certs.CurrentKey() != nil {
 		l.Log.Info("the machine now uses its bearer token instead of a certificate")
 		if err := certs.RetireCurrent(); err != nil {
 			return false, err
@@ -408,54 +408,54 @@ func (l *Loop) advanceAfterBearer(ctx context.Context, client Plane, req wire.Re
 	}
 
 	if !wantsMTLS {
-		return l.Store.AdvanceRotation(ctx, client, req.Rotate)
+		return l.Credentials.AdvanceRotation(ctx, client, req.Rotate)
 	}
-	if moved, err := l.Store.AdvanceRotation(ctx, client, nil); err != nil || moved {
+	if moved, err := l.Credentials.AdvanceRotation(ctx, client, nil); err != nil || moved {
 		return moved, err
 	}
 
-	return l.stageNewKey(ctx, client, *req.Rotate)
+	return l.stageAndTestKey(ctx, client, *req.Rotate)
 }
 
-// advanceAfterCertificate runs after the plane has accepted a check-in that presented a certificate. It continues any
+// rotateAfterMTLSCheckIn runs after the plane has accepted a check-in that presented a certificate. It continues any
 // rotation of the key or the bearer token.
-func (l *Loop) advanceAfterCertificate(ctx context.Context, client, mutual Plane, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
+func (l *Loop) rotateAfterMTLSCheckIn(ctx context.Context, client, mutual PlaneClient, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
-	if keyPair.HasSameKey(certs.Next()) {
+	if keyPair.HasSameKey(certs.StagedKey()) {
 		if err := certs.PromoteNext(); err != nil {
 			return false, err
 		}
 		l.Log.Info("the machine now uses a new client certificate", "expires", keyPair.Expires)
 	}
 
-	if l.Store.IsLasting() {
-		if err := certs.KeepLasting(); err != nil {
+	if l.Credentials.IsAcceptedForDay() {
+		if err := certs.CopyCurrentToLasting(); err != nil {
 			return false, err
 		}
 	}
 
 	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.RotationRequestedAt)) {
 		// If a rotation of the bearer token was started earlier, complete it now.
-		if moved, err = l.Store.AdvanceRotation(ctx, mutual, nil); err != nil {
+		if moved, err = l.Credentials.AdvanceRotation(ctx, mutual, nil); err != nil {
 			return false, err
 		}
-		if h := certs.Current(); h != nil && (moved || l.needsRenewal(h)) {
-			return false, l.certify(ctx, client, h)
+		if h := certs.CurrentKey(); h != nil && (moved || l.needsRenewal(h)) {
+			return false, l.obtainCertificate(ctx, client, h)
 		}
 		return false, nil
 	}
 
-	moved, err = l.Store.AdvanceRotation(ctx, mutual, req.Rotate)
+	moved, err = l.Credentials.AdvanceRotation(ctx, mutual, req.Rotate)
 	if err != nil {
 		return false, err
 	}
 
-	cred, ok := l.Store.CredentialToPresent()
+	cred, ok := l.Credentials.CredentialToPresent()
 	if !ok || !cred.RotationRequestedAt.Equal(*req.Rotate) {
 		// The current bearer token was not created for this rotation request, so it cannot satisfy the request. First
 		// finish the switch to that token. The next rotation then creates a token for the request.
-		if h := certs.Current(); moved && h != nil {
-			return false, l.certify(ctx, client, h)
+		if h := certs.CurrentKey(); moved && h != nil {
+			return false, l.obtainCertificate(ctx, client, h)
 		}
 		return false, nil
 	}
@@ -469,5 +469,5 @@ func (l *Loop) advanceAfterCertificate(ctx context.Context, client, mutual Plane
 		return moved, nil
 	}
 
-	return l.stageNewKey(ctx, mutual, *req.Rotate)
+	return l.stageAndTestKey(ctx, mutual, *req.Rotate)
 }

@@ -64,7 +64,7 @@ type side struct {
 }
 
 func unauthorized() error {
-	return &plane.Refusal{Code: wire.CodeUnauthorized, Status: http.StatusUnauthorized}
+	return &plane.Refusal{Code: wire.CodeUnauthorized, HTTPStatus: http.StatusUnauthorized}
 }
 
 // holder returns the key that a connection presents.
@@ -132,7 +132,7 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 		case bytes.Equal(key, s.nextKey):
 			s.key, s.nextKey, s.mtls = key, nil, true
 		case !bytes.Equal(key, s.key):
-			return nil, &plane.Refusal{Code: wire.CodeBehind, Status: http.StatusConflict}
+			return nil, &plane.Refusal{Code: wire.CodeBehind, HTTPStatus: http.StatusConflict}
 		}
 	} else {
 		switch d := c.Secret.Digest(); {
@@ -154,7 +154,7 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 	}
 
 	return &wire.CheckAnswer{
-		Machine:    c.Machine,
+		Machine:    c.MachineID,
 		Generation: cmp.Or(s.claims, s.generation),
 		IntervalS:  s.interval,
 		MinGapS:    10,
@@ -164,7 +164,7 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 	}, nil
 }
 
-func (s side) Rotate(_ context.Context, c credential.Credential, req wire.RotateRequest) error {
+func (s side) RegisterNextSecret(_ context.Context, c credential.Credential, req wire.RotateRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -188,7 +188,7 @@ func (s side) Rotate(_ context.Context, c credential.Credential, req wire.Rotate
 	return err
 }
 
-func (s side) Certify(_ context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
+func (s side) RequestCertificate(_ context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -227,11 +227,11 @@ func (s side) Certify(_ context.Context, c credential.Credential, req wire.Certi
 	now := time.Now()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(s.lifetime)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
-	return &wire.CertificateAnswer{Machine: c.Machine, Generation: s.generation, URL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.lifetime),
+	return &wire.CertificateAnswer{Machine: c.MachineID, Generation: s.generation, URL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.lifetime),
 		Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
 }
 
-func (s side) Reach(context.Context) error {
+func (s side) CheckConnection(context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.hostile != nil {
@@ -288,10 +288,10 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 		var stop func()
 		start := func() *Loop {
 			s := credential.Open(dir)
-			l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
-				Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return side{row: r}, nil },
-				MutualTLS: &MutualTLS{Certs: certificate.Open(dir, s.Machine),
-					Dial: func(_ credential.Plane, _ *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualPlane, error) {
+			l := &Loop{Credentials: s, BuildBody: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
+				Dial: func(credential.PlaneConfig, *wire.CredentialGate) (PlaneClient, error) { return side{row: r}, nil },
+				MutualTLS: &MutualTLS{Certs: certificate.Open(dir, s.MachineID),
+					Dial: func(_ credential.PlaneConfig, _ *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualTLSClient, error) {
 						r.withLock(func() { r.dialed = append(r.dialed, url) })
 						return side{row: r, source: source}, nil
 					}}}
@@ -578,10 +578,10 @@ func (f *countedFS) Read(name string) ([]byte, error) {
 func TestLoopReadsNoCredentialFiles(t *testing.T) { // R17
 	files := &countedFS{FS: credential.Dir(t.TempDir())}
 	s := credential.Open(files)
-	l := &Loop{Store: s, Log: hclog.NewNullLogger(), MutualTLS: &MutualTLS{Certs: certificate.Open(files, s.Machine)}}
+	l := &Loop{Credentials: s, Log: hclog.NewNullLogger(), MutualTLS: &MutualTLS{Certs: certificate.Open(files, s.MachineID)}}
 	initSteady(l)
 	before := files.reads
-	l.openClient()
+	l.reopenClient()
 	if n := files.reads - before; n != 0 {
 		t.Errorf("the loop read %d files", n)
 	}

@@ -25,7 +25,7 @@ func TestCheckInsSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
 		{"start", 100, 60, false}, {"probes have run", 100, 60, true}, {"steady", 100, 100, false}, {"later kick", 100, 100, true},
 		{"slightly longer", 110, 110, false}, {"much longer", 300, 160, false}, {"shorter", 30, 30, false},
 	} {
-		p.wasCutShort = step.kicked
+		p.waitWasCutShort = step.kicked
 		if wait := p.delayAfterSuccess(&wire.CheckAnswer{IntervalS: step.interval}, false); wait.Round(time.Second) != seconds(step.wait) {
 			t.Errorf("%s: the machine waits %s, want %g s", step.name, wait, step.wait)
 		}

@@ -26,36 +26,36 @@ type Readmitter interface {
 
 // readmissionBackoff paces the requests of a machine that the plane may have forgotten (R57). An accepted check-in resets it.
 type readmissionBackoff struct {
-	refusals     int
-	requestsSent int
-	dueElapsed   time.Duration // compared with Clock.Elapsed
+	unauthorizedCheckIns int
+	requestsSent         int
+	dueAtElapsed         time.Duration // compared with Clock.Elapsed
 }
 
-// isDue reports whether to send a request now, and if so schedules the next one.
-func (r *readmissionBackoff) isDue(elapsed time.Duration) bool {
-	if r.refusals < refusalsBeforeReadmit || elapsed < r.dueElapsed {
+// takeIfDue reports whether to send a request now, and if so schedules the next one.
+func (r *readmissionBackoff) takeIfDue(elapsed time.Duration) bool {
+	if r.unauthorizedCheckIns < refusalsBeforeReadmit || elapsed < r.dueAtElapsed {
 		return false
 	}
-	r.dueElapsed = elapsed + backoff.Doubled(baseFloor, r.requestsSent, maxReadmitDelay)
+	r.dueAtElapsed = elapsed + backoff.Doubled(defaultMinInterval, r.requestsSent, maxReadmitDelay)
 	r.requestsSent++
 	return true
 }
 
 // askForReadmission is called by the worker. The request always names the newest credential and the current key, whichever
 // the check-ins are trying, because two different requests would look like two devices.
-func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
+func (l *Loop) askForReadmission(ctx context.Context, client PlaneClient) {
 	via, ok := client.(Readmitter)
-	p, _ := l.Store.Plane()
-	candidates := l.Store.Candidates()
+	p, _ := l.Credentials.PlaneAndGate()
+	candidates := l.Credentials.CredentialsToTry()
 	if !ok || l.SignReadmission == nil || p == nil || len(candidates) == 0 {
 		return
 	}
-	if l.Store.Status().Revoked { // the machine remembers its deletion, even if the plane does not
+	if l.Credentials.Status().Revoked { // the machine remembers its deletion, even if the plane does not
 		return
 	}
 
 	l.mu.Lock()
-	isDue := !l.deletionRevealed && l.readmission.isDue(l.Clock.Elapsed())
+	isDue := !l.gateFetchSawDeletion && l.readmission.takeIfDue(l.Clock.Elapsed())
 	isFirst := l.readmission.requestsSent == 1
 	l.mu.Unlock()
 	if !isDue {
@@ -64,9 +64,9 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 
 	cred := slices.MaxFunc(candidates, func(a, b credential.Credential) int { return cmp.Compare(a.Generation, b.Generation) })
 	req := wire.Readmission{
-		FormerIdentity:   wire.FormerIdentity{Machine: cred.Machine, Generation: cred.Generation, KeyDigest: l.currentKeyDigest()},
+		FormerIdentity:   wire.FormerIdentity{Machine: cred.MachineID, Generation: cred.Generation, KeyDigest: l.currentKeyDigest()},
 		CredentialDigest: cred.Secret.Digest().Hex(),
-		ExpiresAt:        wire.ReadmissionExpiry(l.planeNow()),
+		ExpiresAt:        wire.ReadmissionExpiry(l.planeOrLocalTime()),
 	}
 
 	err := l.SignReadmission(p.URL, &req)
@@ -94,7 +94,7 @@ func (l *Loop) sendReadmission(ctx context.Context, via Readmitter, cred credent
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.recordOffset(planeTime, l.Now(), time.Since(began))
+	l.recordClockOffset(planeTime, l.Now(), time.Since(began))
 	return nil
 }
 
@@ -103,7 +103,7 @@ func (l *Loop) currentKeyDigest() string {
 	if l.MutualTLS == nil {
 		return ""
 	}
-	if key := l.MutualTLS.Certs.Current(); key != nil {
+	if key := l.MutualTLS.Certs.CurrentKey(); key != nil {
 		return key.KeyID()
 	}
 	return ""

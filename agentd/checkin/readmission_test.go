@@ -31,7 +31,7 @@ func (f *fake) takeReadmissions() []wire.Readmission {
 
 func TestOnlyUnauthorizedMachineAsksForReadmission(t *testing.T) { // R57
 	for _, code := range []string{wire.CodeBehind, wire.CodeRevoked, wire.CodeBusy} {
-		withLoop(t, refuse(plane.Refusal{Code: code, Machine: "self"}), func(_ *Loop, p *fake) {
+		withLoop(t, refuse(plane.Refusal{Code: code, RevokedMachineID: "self"}), func(_ *Loop, p *fake) {
 			time.Sleep(time.Hour)
 			if got := p.takeReadmissions(); len(got) > 0 {
 				t.Errorf("after %s, got %d requests, want none", code, len(got))
@@ -39,7 +39,7 @@ func TestOnlyUnauthorizedMachineAsksForReadmission(t *testing.T) { // R57
 		})
 	}
 
-	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Machine: "self"}), func(_ *Loop, p *fake) {
+	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, RevokedMachineID: "self"}), func(_ *Loop, p *fake) {
 		time.Sleep(10 * time.Minute)
 		p.set(refuse(plane.Refusal{Code: wire.CodeUnauthorized}))
 		time.Sleep(50 * time.Hour)

@@ -10,28 +10,28 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// switchOffer is a request to switch to a bearer token that arrived in a renewal, while the listener was unreachable (R27).
-type switchOffer struct {
-	key         *certificate.KeyPair // the key that was renewed
-	generation  int64                // of the token that the renewal presented
-	requestedAt time.Time
+// bearerSwitchOffer is a request to switch to a bearer token that arrived in a renewal, while the listener was unreachable (R27).
+type bearerSwitchOffer struct {
+	renewedKey      *certificate.KeyPair // the key that was renewed
+	tokenGeneration int64                // of the token that the renewal presented
+	requestedAt     time.Time
 }
 
-// switchByRenewal stages a new token through the main port, and makes the next check-in present it. If that check-in is lost, a later
+// switchToBearerIfOffered stages a new token through the main port, and makes the next check-in present it. If that check-in is lost, a later
 // renewal brings the request again.
-func (l *Loop) switchByRenewal(ctx context.Context, client Plane) (moved bool, err error) {
+func (l *Loop) switchToBearerIfOffered(ctx context.Context, client PlaneClient) (moved bool, err error) {
 	r := l.MutualTLS
 	l.mu.Lock()
-	offer := r.switchOffer
-	r.switchOffer = nil
+	offer := r.bearerSwitchOffer
+	r.bearerSwitchOffer = nil
 	l.mu.Unlock()
 
 	via, ok := client.(Certifier)
-	if offer == nil || !ok || l.diskForgets() {
+	if offer == nil || !ok || l.diskResetsOnReboot() {
 		return false, nil
 	}
 
-	if moved, err = l.Store.AdvanceAfterRenewal(ctx, renewalRotator{via, offer}, offer.generation, offer.requestedAt); moved {
+	if moved, err = l.Credentials.RotateAfterRenewal(ctx, bearerSwitchRotator{via, offer}, offer.tokenGeneration, offer.requestedAt); moved {
 		l.mu.Lock()
 		r.switchingToBearer = true
 		l.mu.Unlock()
@@ -40,24 +40,24 @@ func (l *Loop) switchByRenewal(ctx context.Context, client Plane) (moved bool, e
 	return moved, err
 }
 
-// renewalRotator is a credential.Rotator that authenticates with the key's signature instead of a connection.
-type renewalRotator struct {
-	via   Certifier
-	offer *switchOffer
+// bearerSwitchRotator is a credential.Rotator that authenticates with the key's signature instead of a connection.
+type bearerSwitchRotator struct {
+	certifier Certifier
+	offer     *bearerSwitchOffer
 }
 
-func (r renewalRotator) Rotate(ctx context.Context, cred credential.Credential, req wire.RotateRequest) error {
-	csr, err := r.offer.key.CertificateRequest()
+func (r bearerSwitchRotator) RegisterNextSecret(ctx context.Context, cred credential.Credential, req wire.RotateRequest) error {
+	csr, err := r.offer.renewedKey.CertificateRequest()
 	if err != nil {
 		return err
 	}
 
 	toBearer := &wire.BearerSwitch{RequestedAt: r.offer.requestedAt, Generation: req.Generation, Digest: req.Digest}
-	if toBearer.Signature, err = r.offer.key.Sign(toBearer.HashToSign(cred.Machine)); err != nil {
+	if toBearer.Signature, err = r.offer.renewedKey.Sign(toBearer.HashToSign(cred.MachineID)); err != nil {
 		return err
 	}
 
-	answer, err := r.via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, Switch: toBearer})
+	answer, err := r.certifier.RequestCertificate(ctx, cred, wire.CertificateRequest{CSR: csr, Switch: toBearer})
 	if err == nil && answer.SwitchRequestedAt.IsZero() {
 		return errors.New("a replica of the plane is too old to switch to a bearer token in a renewal")
 	}

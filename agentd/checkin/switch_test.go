@@ -17,8 +17,8 @@ type switchingSide struct {
 	got *wire.BearerSwitch
 }
 
-func (s *switchingSide) Certify(ctx context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
-	answer, err := s.side.Certify(ctx, c, req)
+func (s *switchingSide) RequestCertificate(ctx context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
+	answer, err := s.side.RequestCertificate(ctx, c, req)
 	if err == nil {
 		answer.SwitchRequestedAt = time.Unix(1, 0)
 	}
@@ -36,15 +36,15 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 			synctest.Wait()
 
 			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.KeyToPresent()
-			if err := l.certify(t.Context(), via, key); err != nil {
+			if err := l.obtainCertificate(t.Context(), via, key); err != nil {
 				r.t.Fatal(err)
 			}
 
-			moved, err := l.switchByRenewal(t.Context(), via)
+			moved, err := l.switchToBearerIfOffered(t.Context(), via)
 			if err != nil || moved != unreachable {
 				r.t.Errorf("unreachable %t: got moved %t, error %v", unreachable, moved, err)
 			}
-			if moved && !ecdsa.VerifyASN1(key.TLS.Leaf.PublicKey.(*ecdsa.PublicKey), via.got.HashToSign(key.Machine), via.got.Signature) {
+			if moved && !ecdsa.VerifyASN1(key.TLSCert.Leaf.PublicKey.(*ecdsa.PublicKey), via.got.HashToSign(key.MachineID), via.got.Signature) {
 				r.t.Error("the signature is invalid")
 			}
 		})

@@ -8,11 +8,11 @@ import (
 	"fleet.example/fleet/agentd/plane"
 )
 
-// advanceGate continues a rotation of the gate token after an accepted check-in. After a refused check-in, it finds out
+// advanceGateToken continues a rotation of the gate token after an accepted check-in. After a refused check-in, it finds out
 // whether an outdated gate token caused the refusal.
-func (l *Loop) advanceGate(ctx context.Context, client Plane) {
+func (l *Loop) advanceGateToken(ctx context.Context, client PlaneClient) {
 	l.mu.Lock()
-	f, ok := l.preferMutual(client).(credential.Fetcher)
+	f, ok := l.mtlsClientOr(client).(credential.MaterialFetcher)
 	l.mu.Unlock()
 
 	if !ok {
@@ -24,7 +24,7 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.unauthorizedCheckIn = false
 	l.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
+	ctx, cancel := context.WithTimeout(ctx, followUpTimeout)
 	defer cancel()
 
 	var moved bool
@@ -35,22 +35,22 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Unlock()
 
 	if unauthorizedCheckIn {
-		p, _ := l.Store.Plane()
-		each := l.fallbackAt(p, client)
+		p, _ := l.Credentials.PlaneAndGate()
+		each := l.newMultiAuthFetcher(p, client)
 		defer each.close()
-		moved, err = l.Store.DiagnoseGate(ctx, each)
+		moved, err = l.Credentials.RefetchGateToken(ctx, each)
 		l.mu.Lock()
-		l.deletionRevealed = isRevokedError(err, l.Store.Machine())
+		l.gateFetchSawDeletion = isRevokedError(err, l.Credentials.MachineID())
 		l.mu.Unlock()
 	} else {
-		moved, err = l.Store.AdvanceGate(ctx, f, cred, want)
+		moved, err = l.Credentials.AdvanceGateToken(ctx, f, cred, want)
 	}
 	if err != nil && ctx.Err() == nil && !unauthorizedCheckIn {
 		l.Log.Warn("cannot switch to the gate token that the plane wants", "wanted", want, "error", err)
 	}
 
 	if moved {
-		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().GateVersion)
+		l.Log.Info("the machine now uses another version of the gate token", "version", l.Credentials.Status().GateVersion)
 		trySignal(l.redial)
 		if unauthorizedCheckIn {
 			l.CheckInSoon()
@@ -58,12 +58,14 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 }
 
-func (l *Loop) diskForgets() bool { return l.DiskForgets != nil && l.DiskForgets() }
+func (l *Loop) diskResetsOnReboot() bool {
+	return l.DiskResetsOnReboot != nil && l.DiskResetsOnReboot()
+}
 
-// runWorker does the follow-up work after each check-in: anything that needs the disk or another request.
-func (l *Loop) runWorker(ctx context.Context) {
+// runFollowUpWorker does the follow-up work after each check-in: anything that needs the disk or another request.
+func (l *Loop) runFollowUpWorker(ctx context.Context) {
 	said, problem := "", ""
-	state := l.Store.Status()
+	state := l.Credentials.Status()
 	for {
 		select {
 		case <-ctx.Done():
@@ -72,18 +74,18 @@ func (l *Loop) runWorker(ctx context.Context) {
 		}
 
 		l.mu.Lock()
-		client, stopped, returned, requests := l.workerPlane, l.checkInsStopped, l.acceptedAfterDeletion, l.requests
+		client, stopped, returned, requests := l.workerClient, l.stoppedAsDeleted, l.acceptedAfterDeletion, l.openPlaneRequests
 		l.mu.Unlock()
 
 		if stopped {
-			if err := l.Store.MarkRevoked(l.Now()); err != nil {
+			if err := l.Credentials.MarkRevoked(l.Now()); err != nil {
 				l.Log.Error("cannot record that this machine was deleted", "error", err)
 			}
 			continue
 		}
 
 		if returned {
-			if err := l.Store.ClearRevoked(); err != nil {
+			if err := l.Credentials.ClearRevoked(); err != nil {
 				l.Log.Error("cannot record that the plane accepts this machine again", "error", err)
 			} else {
 				l.mu.Lock()
@@ -93,19 +95,19 @@ func (l *Loop) runWorker(ctx context.Context) {
 			}
 		}
 
-		if l.diskForgets() {
+		if l.diskResetsOnReboot() {
 			requests.Rotate = nil
 		}
 
 		if client != nil {
-			l.advanceGate(ctx, client)
-			l.advancePlane(ctx, client)
+			l.advanceGateToken(ctx, client)
+			l.applyPlaneStatements(ctx, client)
 			l.askForReadmission(ctx, client)
-			wctx, cancel := context.WithTimeout(ctx, workTimeout)
+			wctx, cancel := context.WithTimeout(ctx, followUpTimeout)
 			moved, err := l.advanceRotation(wctx, client, requests)
 			cancel()
-			if l.OnWorkDone != nil {
-				l.OnWorkDone()
+			if l.OnFollowUpDone != nil {
+				l.OnFollowUpDone()
 			}
 			// A machine without a valid certificate makes no check-ins, so only its certificate request can reveal
 			// a wrong clock.
@@ -125,7 +127,7 @@ func (l *Loop) runWorker(ctx context.Context) {
 			}
 		}
 
-		now, off := l.Store.Status(), l.ClockProblem()
+		now, off := l.Credentials.Status(), l.ClockProblem()
 		statusChanged := now.State != state.State || now.WriteProblem != state.WriteProblem || now.StatementRejection != state.StatementRejection
 		clockChanged := (off == "") != (problem == "")
 		if l.OnBlockerChange != nil && (statusChanged || clockChanged) {

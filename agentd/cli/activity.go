@@ -16,7 +16,7 @@ import (
 
 // activityRecordFor returns the activity record, and a context with the person who runs this command. These commands write the
 // record themselves, because they also work while the agent does not run.
-func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Record) {
+func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.Context, *activitylog.Recorder) {
 	var dir syscall.Stat_t
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
 		return ctx, nil // the agent could not write a file that root has created
@@ -30,7 +30,7 @@ func activityRecordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (
 		by.Source = wire.SourceClaimed
 	}
 
-	return activitylog.WithActor(ctx, by), activitylog.InDataDir(d.Data, hclog.NewNullLogger())
+	return activitylog.WithActor(ctx, by), activitylog.NewRecorder(d.Data, hclog.NewNullLogger())
 }
 
 // trackSignerChanges returns the function that records and announces what has happened to the signers since this call.
@@ -40,6 +40,6 @@ func trackSignerChanges(ctx context.Context, c *command.Call, d agentpath.Dirs) 
 		after, _ := signers.ListReadable(d.Data)
 		acting, record := activityRecordFor(ctx, c, d)
 		record.AddSignerChanges(acting, before, after)
-		announceSigners(ctx, d)
+		requestSignerReport(ctx, d)
 	}
 }

@@ -20,23 +20,23 @@ import (
 )
 
 type idOptions struct {
-	audience bool
+	printEncryptionKey bool
 }
 
 func idCommand() *command.Command {
 	var opts idOptions
 	return &command.Command{Name: "id", Summary: "print the machine ID or the machine's encryption key",
-		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience",
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.printEncryptionKey, "audience",
 			"print the encryption key that fleet needs to send orders to this machine")),
-		Run: inDirs(func(_ context.Context, c *command.Call, d agentpath.Dirs) error {
-			machine := credential.Open(credential.Dir(d.Data)).Machine()
+		Run: withDirs(func(_ context.Context, c *command.Call, d agentpath.Dirs) error {
+			machine := credential.Open(credential.Dir(d.Data)).MachineID()
 			if machine == "" {
 				return fault.New(fault.NotFound, "no_credential", "no credential is installed in %s", d.Data)
 			}
 
 			doc := idDoc{Schema: schemaID, Machine: machine, OrderAudience: agent.OrderAudience(d.Data)}
-			if opts.audience {
-				recipient, err := agent.OrderRecipient(d.Data)
+			if opts.printEncryptionKey {
+				recipient, err := agent.EnsureEncryptionKey(d.Data)
 				if err != nil {
 					return err
 				}
@@ -46,7 +46,7 @@ func idCommand() *command.Command {
 			switch {
 			case c.WantsJSON():
 				return c.PrintJSON(doc)
-			case opts.audience:
+			case opts.printEncryptionKey:
 				c.Stdout.Println(doc.OrderAudienceKey)
 				return nil
 			}
@@ -67,27 +67,27 @@ type idDoc struct {
 }
 
 type tokenOptions struct {
-	verb      string
-	workspace string
-	lifetime  time.Duration
-	all       bool
+	subcommand string
+	workspace  string
+	lifetime   time.Duration
+	revokeAll  bool
 }
 
 func tokenCommand() *command.Command {
 	var opts tokenOptions
 	return &command.Command{Name: "token", ArgsUsage: "[revoke --all]", Summary: "print a new token for the agent's socket, or revoke all tokens",
-		MaxArgs: 1, Positional: []*string{&opts.verb},
+		MaxArgs: 1, Positional: []*string{&opts.subcommand},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.workspace, "workspace", "", "create a token for workspace `W` only"),
 			command.Duration(&opts.lifetime, "lifetime", 0, "the token expires after `D` (default 12h)"),
-			command.Bool(&opts.all, "all", "with revoke: revoke all tokens")),
-		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+			command.Bool(&opts.revokeAll, "all", "with revoke: revoke all tokens")),
+		Run: withDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			switch {
-			case opts.verb == "revoke":
+			case opts.subcommand == "revoke":
 				return revokeTokens(ctx, c, d, opts)
-			case opts.verb != "":
-				return fault.Usagef("unknown argument %q; to revoke tokens, run agentd token revoke --all", opts.verb)
-			case opts.all:
+			case opts.subcommand != "":
+				return fault.Usagef("unknown argument %q; to revoke tokens, run agentd token revoke --all", opts.subcommand)
+			case opts.revokeAll:
 				return fault.Usagef("--all can only be used with revoke")
 			}
 			return mintToken(ctx, c, d, opts)
@@ -96,7 +96,7 @@ func tokenCommand() *command.Command {
 
 func mintToken(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
 	req := wire.TokenMint{Workspace: opts.workspace, LifetimeS: opts.lifetime.Seconds()}
-	minted, err := newToken(ctx, d.Runtime, req)
+	minted, err := requestToken(ctx, d.Runtime, req)
 	if err != nil {
 		return err
 	}
@@ -109,18 +109,18 @@ func mintToken(ctx context.Context, c *command.Call, d agentpath.Dirs, opts toke
 
 const schemaRevoked = "fleet.tokens-revoked/v1"
 
-// revokedDoc is the document fleet.tokens-revoked/v1.
-type revokedDoc struct {
-	Schema  string `json:"schema"`
-	Revoked int    `json:"revoked"`
+// tokensRevokedDoc is the document fleet.tokens-revoked/v1.
+type tokensRevokedDoc struct {
+	Schema       string `json:"schema"`
+	RevokedCount int    `json:"revoked"`
 }
 
 func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts tokenOptions) error {
-	if !opts.all {
+	if !opts.revokeAll {
 		return fault.Usagef("revoke requires --all; individual tokens cannot be revoked")
 	}
 
-	n := revokedDoc{Schema: schemaRevoked}
+	n := tokensRevokedDoc{Schema: schemaRevoked}
 	if err := newMintClient(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
 		return err
 	}
@@ -128,30 +128,30 @@ func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts t
 		return c.PrintJSON(n)
 	}
 
-	c.Notef("tokens revoked: %d", n.Revoked)
+	c.Notef("tokens revoked: %d", n.RevokedCount)
 	return nil
 }
 
 type bridgeOptions struct {
-	mint bool
+	useMintSocket bool
 }
 
 func bridgeCommand() *command.Command {
 	var opts bridgeOptions
 	return &command.Command{Name: "bridge", Summary: "connect standard input and output to the agent's socket",
-		Flags: command.Flags{command.Bool(&opts.mint, "mint", "connect to the socket that creates tokens")},
-		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+		Flags: command.Flags{command.Bool(&opts.useMintSocket, "mint", "connect to the socket that creates tokens")},
+		Run: withDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			name := agentpath.AgentSocket
-			if opts.mint {
+			if opts.useMintSocket {
 				name = agentpath.MintSocket
 			}
-			return bridge(ctx, filepath.Join(d.Runtime, name), c.Stdin, c.Stdout.Raw())
+			return bridgeToSocket(ctx, filepath.Join(d.Runtime, name), c.Stdin, c.Stdout.Raw())
 		})}
 }
 
-// bridge copies data in both directions until the agent closes the socket. When the input ends, bridge closes
+// bridgeToSocket copies data in both directions until the agent closes the socket. When the input ends, bridge closes
 // only the socket's write side.
-func bridge(ctx context.Context, socket string, in io.Reader, out io.Writer) error {
+func bridgeToSocket(ctx context.Context, socket string, in io.Reader, out io.Writer) error {
 	nc, err := dialAgent(ctx, socket)
 	if err != nil {
 		return fault.New(fault.Unreachable, "not_running", "cannot reach agentd: %w", err)
@@ -167,10 +167,12 @@ func bridge(ctx context.Context, socket string, in io.Reader, out io.Writer) err
 
 func statusCommand(version string) *command.Command {
 	return &command.Command{Name: "status", Summary: "show the state of the agent", Flags: command.JSONFlags(false),
-		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error { return status(ctx, c, d, version) })}
+		Run: withDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+			return showStatus(ctx, c, d, version)
+		})}
 }
 
-func status(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
+func showStatus(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
 	var s wire.AgentStatus
 	err := newMintClient(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s)
 	if errors.Is(err, errNotRunning) {
@@ -227,10 +229,10 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 // statusFromDisk returns the status of an agent that is not running.
 func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", StopLatched: stopfile.Stop(d).IsSet(), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", StopLatched: stopfile.StopLatch(d).IsSet(), Machine: st.MachineID,
 		Version: artifactVersion(version), Plane: st.PlaneURL, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, Socket: filepath.Join(d.Runtime, agentpath.AgentSocket)}
-	if stopfile.Drain(d).IsSet() {
+	if stopfile.DrainLatch(d).IsSet() {
 		s.Draining = true
 	}
 

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// carryCommand returns the command that a session host starts for an order with files or phases.
-func carryCommand() *command.Command {
+// orderCarrierCommand returns the command that a session host starts for an order with files or phases.
+func orderCarrierCommand() *command.Command {
 	return &command.Command{
 		Name:      shim.CarryVerb,
 		ArgsUsage: "DIR RUNTIME CGROUP",
@@ -34,7 +34,7 @@ func carryCommand() *command.Command {
 				return s, err
 			}
 
-			return orderrun.Main(orderrun.Session{Status: status, Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
+			return orderrun.Main(orderrun.Session{AgentStatus: status, Dir: args[0], CgroupDir: args[2], Stderr: std.Stderr, ReachViaAgent: reach})
 		},
 	}
 }

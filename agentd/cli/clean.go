@@ -20,14 +20,14 @@ this command as root to remove them. It skips mount points and their contents, a
 			if err != nil && d.Data == "" { // root may not trust another account's service record, and does not need it
 				return err
 			}
-			return removeLeftovers(d)
+			return removeOrderLeftovers(d)
 		}}
 }
 
-func removeLeftovers(d agentpath.Dirs) error {
+func removeOrderLeftovers(d agentpath.Dirs) error {
 	if err := session.RemoveLeftovers(filepath.Join(d.Data, agentpath.SessionsDir)); err != nil {
 		return fault.New(fault.Refused, "files_left", "cannot remove some files left behind by orders: %w", err).
-			WithHint("unmount anything that is mounted there, then run this on the machine: %s", agent.CleanCommand(d.Data))
+			WithHint("unmount anything that is mounted there, then run this on the machine: %s", agent.CleanLeftoversCommand(d.Data))
 	}
 	return nil
 }

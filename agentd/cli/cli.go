@@ -40,7 +40,7 @@ func App(version string) *command.App {
 			stopCommand(version), startCommand(version), statusCommand(version),
 			probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
 			sessionsCommand(), restartCommand(), rollbackCommand(),
-			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), reachCommand(), overseeCommand(), finishUninstallCommand(),
+			updateCommand(), uninstallCommand(), versionCommand(version), orderCarrierCommand(), reachCommand(), updateMonitorCommand(), finishUninstallCommand(),
 		},
 	}
 }
@@ -66,12 +66,12 @@ func globalsOf(c *command.Call) (o globalOptions) {
 func findDirs(ctx context.Context, c *command.Call) (agentpath.Dirs, account.Account, error) {
 	a := account.Current(ctx)
 	globals := globalsOf(c)
-	d, err := installation.Find(a, c.Getenv, globals.dataDir, globals.runtimeDir)
+	d, err := installation.FindDirs(a, c.Getenv, globals.dataDir, globals.runtimeDir)
 	return d, a, err
 }
 
-// inDirs adapts `run` for use as a command's Run function, passing it the installation's directories.
-func inDirs(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) error) func(context.Context, *command.Call) error {
+// withDirs adapts `run` for use as a command's Run function, passing it the installation's directories.
+func withDirs(run func(ctx context.Context, c *command.Call, d agentpath.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		d, _, err := findDirs(ctx, c)
 		if err != nil {

@@ -21,7 +21,7 @@ func credentialCommand() *command.Command {
 		Help: "The input is a " + wire.SchemaCredential + " document. Installing the same credential again\n" +
 			"changes nothing. Without --replace, a credential that works is never replaced.",
 		Flags: append(command.JSONFlags(false), command.Bool(&opts.replace, "replace", "replace a credential even if it works")),
-		Run:   inDirs(opts.run),
+		Run:   withDirs(opts.run),
 	}, repointCommand()}}
 }
 
@@ -44,7 +44,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	// credential when it starts.
 	notified := newMintClient(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
-		return c.PrintJSON(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
+		return c.PrintJSON(credentialInstalledDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
 	}
 
 	sentence := map[string]string{
@@ -59,7 +59,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 
 // installCredential installs a credential, which may give the device a new ID.
 func installCredential(creds *credential.Store, data string, doc *wire.Credential, replace bool) (outcome string, _ error) {
-	if former := creds.Machine(); former != "" && former != doc.Machine {
+	if former := creds.MachineID(); former != "" && former != doc.Machine {
 		if err := release.RecordFormerMachine(data, former); err != nil {
 			return "", err
 		}
@@ -69,11 +69,11 @@ func installCredential(creds *credential.Store, data string, doc *wire.Credentia
 
 const schemaInstalled = "fleet.credential-installed/v1"
 
-// installedDoc is the document fleet.credential-installed/v1.
-type installedDoc struct {
-	Schema     string `json:"schema"`
-	Machine    string `json:"machine"`
-	Generation int64  `json:"generation"`
-	Status     string `json:"status"`
-	AgentTold  bool   `json:"agent_told"`
+// credentialInstalledDoc is the document fleet.credential-installed/v1.
+type credentialInstalledDoc struct {
+	Schema            string `json:"schema"`
+	MachineID         string `json:"machine"`
+	Generation        int64  `json:"generation"`
+	Status            string `json:"status"`
+	AgentToldToReload bool   `json:"agent_told"`
 }

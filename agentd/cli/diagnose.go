@@ -14,10 +14,10 @@ import (
 func probeCommand() *command.Command {
 	return &command.Command{Name: "probe", Summary: "run the probes and health checks now, and show the blockers",
 		Help:  "The result is sent with the next check-in. The exit code is 0 even if the machine is blocked.",
-		Flags: command.JSONFlags(false), Run: inInstallation(probe)}
+		Flags: command.JSONFlags(false), Run: withExistingInstallation(runProbe)}
 }
 
-func probe(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+func runProbe(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	var s wire.AgentStatus
 	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
 	return c.PrintResult(s, err, func() error { printReadiness(c.Stdout, s); return nil })
@@ -35,7 +35,7 @@ func logsCommand() *command.Command {
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
 			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail")},
-		Run: inInstallation(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+		Run: withExistingInstallation(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			if opts.lines < 0 {
 				return fault.Usagef("-n must be at least 0, not %d", opts.lines)
 			}

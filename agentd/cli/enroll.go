@@ -39,20 +39,20 @@ import (
 )
 
 type enrollOptions struct {
-	plane              string
-	caPin              string
-	artifactSigners    string
-	signers            string
-	initialSigners     string
-	gateTokenFile      string
-	admission          string
-	image              string
-	serviceManager     string
-	relays             string
-	replace            bool
-	noQR               bool
-	artifactSignersSet bool
-	proxy              proxyflag.Options
+	planeURL            string
+	caPin               string
+	artifactSignersFile string
+	signersFile         string
+	initialSignersFile  string
+	gateTokenFile       string
+	admissionFile       string
+	firstBootDir        string
+	serviceManager      string
+	relaysOnOrOff       string
+	replaceOtherPlane   bool
+	noQR                bool
+	artifactSignersSet  bool
+	proxy               proxyflag.Options
 }
 
 func enrollCommand(version string) *command.Command {
@@ -73,19 +73,19 @@ The scope is system for root, and user for any other account. If the command is 
 run it again to finish. An admitted machine does not need a second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
 		Flags: command.JSONFlags(true).With(opts.proxy.Flags()...).With(
-			command.String(&opts.plane, "plane", "", "the plane's `URL`"),
+			command.String(&opts.planeURL, "plane", "", "the plane's `URL`"),
 			command.String(&opts.caPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
-			command.String(&opts.artifactSigners, "artifact-signers", "",
+			command.String(&opts.artifactSignersFile, "artifact-signers", "",
 				"`FILE` with the public keys that verify artifacts").SetAnywhere(&opts.artifactSignersSet),
-			command.String(&opts.signers, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
-			command.String(&opts.initialSigners, "initial-signers", "",
+			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
+			command.String(&opts.initialSignersFile, "initial-signers", "",
 				"like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
-			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
-			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine requests approval with its serial number"),
+			command.String(&opts.admissionFile, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
+			command.String(&opts.firstBootDir, "image", "", "`DIR` of the first-boot service; the machine requests approval with its serial number"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
-			command.String(&opts.relays, "meetings", "", "turn relayed connections `on|off` (default: unchanged, initially on)"),
-			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
+			command.String(&opts.relaysOnOrOff, "meetings", "", "turn relayed connections `on|off` (default: unchanged, initially on)"),
+			command.Bool(&opts.replaceOtherPlane, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, opts, version) }}
@@ -97,19 +97,19 @@ const schemaEnroll = "fleet.enroll/v1"
 
 // enrollDoc is the document fleet.enroll/v1.
 type enrollDoc struct {
-	Schema    string     `json:"schema"`
-	Status    string     `json:"status"` // waiting | enrolled
-	Code      string     `json:"code,omitempty"`
-	LongCode  string     `json:"long_code,omitempty"` // for fleet approve; omitted if the plane is too old
-	URL       string     `json:"url,omitempty"`
-	ExpiresAt *wire.Time `json:"expires_at,omitempty"`
-	Machine   string     `json:"machine,omitempty"`
-	Name      string     `json:"name,omitempty"`
-	Owner     string     `json:"owner,omitempty"`
-	Manager   string     `json:"service_manager,omitempty"`
-	Checked   bool       `json:"checked"`
-	Changed   bool       `json:"changed"`              // false if the machine was already set up this way
-	UpdatedTo string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
+	Schema           string     `json:"schema"`
+	Status           string     `json:"status"` // waiting | enrolled
+	Code             string     `json:"code,omitempty"`
+	LongCode         string     `json:"long_code,omitempty"` // for fleet approve; omitted if the plane is too old
+	ApprovalURL      string     `json:"url,omitempty"`
+	ExpiresAt        *wire.Time `json:"expires_at,omitempty"`
+	MachineID        string     `json:"machine,omitempty"`
+	Name             string     `json:"name,omitempty"`
+	Owner            string     `json:"owner,omitempty"`
+	ServiceManager   string     `json:"service_manager,omitempty"`
+	CheckedIn        bool       `json:"checked"`
+	Changed          bool       `json:"changed"`              // false if the machine was already set up this way
+	UpdatedToVersion string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
 }
 
 // enrollment holds the state of one `agentd enroll` run.
@@ -122,35 +122,35 @@ type enrollment struct {
 	serviceScope     string
 	dirs             agentpath.Dirs
 	account          account.Account
-	artifactKeys     artifact.Signers
-	teamList         *signerfile.TeamList // nil unless the new signers are a team's
+	artifactSigners  artifact.Signers
+	teamMemberList   *signerfile.TeamList // nil unless the new signers are a team's
 	proxy            proxyPlan
 	lock             *enrollLock
 	deletedMachineID string // this machine's old ID; set only if the plane no longer knows that ID
-	doc              enrollDoc
+	resultDoc        enrollDoc
 
-	admission       *join.Admission // nil without --admission
-	stopsAtLogout   *wire.Blocker   // set if lingering is still disabled
-	audienceKeySent bool            // the admitting person needs no fleet host audience
+	admission              *join.Admission // nil without --admission
+	logoutBlocker          *wire.Blocker   // set if lingering is still disabled
+	admitterHasAudienceKey bool            // the admitting person needs no fleet host audience
 }
 
 func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	e := &enrollment{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
+	e := &enrollment{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), resultDoc: enrollDoc{Schema: schemaEnroll}}
 	if err := e.readAdmission(); err != nil {
 		return err
 	}
-	if opts.relays != "" && opts.relays != "on" && opts.relays != "off" {
+	if opts.relaysOnOrOff != "" && opts.relaysOnOrOff != "on" && opts.relaysOnOrOff != "off" {
 		return fault.Usagef("--meetings must be on or off")
 	}
-	if e.opts.plane == "" {
+	if e.opts.planeURL == "" {
 		return fault.Usagef("--plane URL is required")
 	}
 
 	var err error
-	if e.planeURL, err = wire.NormalizePlaneURL(e.opts.plane); err != nil {
+	if e.planeURL, err = wire.NormalizePlaneURL(e.opts.planeURL); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
 
@@ -159,7 +159,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	if err := e.findDirs(); err != nil {
+	if err := e.resolveAndCreateDirs(); err != nil {
 		return err
 	}
 
@@ -168,7 +168,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	machine, err := admittedMachineID(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replace)
+	machine, err := admittedMachineID(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replaceOtherPlane)
 	if err != nil {
 		return err
 	}
@@ -210,12 +210,12 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 	defer e.lock.release()
 
-	before := e.snapshot(ctx)
+	before := e.snapshotInstall(ctx)
 
 	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
 	// update leaves the version and the keys as they were.
 	if machine != "" {
-		if err := e.proxy.apply(ctx, e.Notef); err != nil { // set the proxy first: the new version must reach the plane
+		if err := e.proxy.applyDuringInstall(ctx, e.Notef); err != nil { // set the proxy first: the new version must reach the plane
 			return err
 		}
 		if err := e.updateIfOlder(ctx, bundle); err != nil {
@@ -227,10 +227,10 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.installBundle(bundle, machine != ""); err != nil {
 		return err
 	}
-	if err := e.checkService(ctx, bundle.ID); err != nil {
+	if err := e.checkServiceManager(ctx, bundle.ArtifactID); err != nil {
 		return err
 	}
-	if err := e.setRelays(); err != nil {
+	if err := e.saveRelaySetting(); err != nil {
 		return err
 	}
 
@@ -238,12 +238,12 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	e.saveLogin(ctx)
-	if err := e.startService(ctx); err != nil {
+	e.saveLoginEnvIfMissing(ctx)
+	if err := e.registerAndAwaitCheckIn(ctx); err != nil {
 		return err
 	}
 
-	if err := e.resolveVersion(ctx, bundle); err != nil {
+	if err := e.reconcileRunningVersion(ctx, bundle); err != nil {
 		return err
 	}
 	if err := e.switchServiceManager(ctx); err != nil {
@@ -252,14 +252,14 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 
 	stops := e.ensureLingering(ctx)
 	defer e.warnOfLogout(stops) // it must be the last thing on the screen
-	e.doc.Changed = machine == "" || e.snapshot(ctx) != before
+	e.resultDoc.Changed = machine == "" || e.snapshotInstall(ctx) != before
 	return e.printResult(machine != "")
 }
 
-// setRelays stores --meetings.
-func (e *enrollment) setRelays() error {
+// saveRelaySetting stores --meetings.
+func (e *enrollment) saveRelaySetting() error {
 	file := filepath.Join(e.dirs.Data, agentpath.NoRelaysFile)
-	switch e.opts.relays {
+	switch e.opts.relaysOnOrOff {
 	case "off":
 		return durable.WriteFile(file, []byte("off\n"), 0o600)
 	case "on":
@@ -271,7 +271,7 @@ func (e *enrollment) setRelays() error {
 // artifactSignersPath returns the path of the key file that verifies artifacts. It defaults to the file that an
 // earlier install stored.
 func (e *enrollment) artifactSignersPath() string {
-	return cmp.Or(e.opts.artifactSigners, filepath.Join(e.dirs.Data, enroll.SignersFile))
+	return cmp.Or(e.opts.artifactSignersFile, filepath.Join(e.dirs.Data, enroll.ArtifactSignersFile))
 }
 
 // verifyBundle verifies the artifact that this program is part of.
@@ -286,10 +286,10 @@ func (e *enrollment) verifyBundle() (*enroll.Bundle, error) {
 		return nil, fmt.Errorf("cannot read the artifact signers: %w", err)
 	}
 
-	if e.artifactKeys, err = artifact.ParseSigners(b); err != nil {
+	if e.artifactSigners, err = artifact.ParseSigners(b); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", file, err)
 	}
-	if len(e.artifactKeys) == 0 {
+	if len(e.artifactSigners) == 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s contains no public key", file) // R24
 	}
 
@@ -298,19 +298,19 @@ func (e *enrollment) verifyBundle() (*enroll.Bundle, error) {
 		return nil, err
 	}
 
-	return enroll.OpenBundle(dir, e.artifactKeys)
+	return enroll.OpenBundle(dir, e.artifactSigners)
 }
 
-// grant is the result of an approval or of an admission file.
-type grant struct {
-	credential  *wire.Credential
-	name, owner string // the owner is not known with an admission file
-	admitterKey string // the public key of the person who admitted the machine and has its order audience and key, or ""
+// admissionResult is the result of an approval or of an admission file.
+type admissionResult struct {
+	credential         *wire.Credential
+	machineName, owner string // the owner is not known with an admission file
+	admitterKey        string // the public key of the person who admitted the machine and has its order audience and key, or ""
 }
 
 // orderAudienceKey returns the machine's audience and key. It creates the key for orders if there is none.
 func (e *enrollment) orderAudienceKey() (orderformat.AudienceKey, error) {
-	recipient, err := agent.OrderRecipient(e.dirs.Data)
+	recipient, err := agent.EnsureEncryptionKey(e.dirs.Data)
 	if err != nil {
 		return orderformat.AudienceKey{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
 	}
@@ -321,26 +321,26 @@ func (e *enrollment) orderAudienceKey() (orderformat.AudienceKey, error) {
 // signers. If the approval fails, the stored signers are left unchanged.
 func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers []wire.Signer) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
-	machine, err := admittedMachineID(creds, e.planeURL, e.opts.replace)
+	machine, err := admittedMachineID(creds, e.planeURL, e.opts.replaceOtherPlane)
 	if err != nil {
 		return err
 	}
 
 	if machine != "" && machine != e.deletedMachineID {
-		e.doc.Machine = machine
+		e.resultDoc.MachineID = machine
 		e.Notef("this machine is already admitted as %s", machine)
 		return e.writeSigners(ctx, signers)
 	}
 
-	installation, err := enroll.InstallationID(e.dirs.Data)
+	installation, err := enroll.EnsureInstallationID(e.dirs.Data)
 	if err != nil {
 		return err
 	}
 
-	request := enroll.Request{Installation: installation, Noticef: e.Notef, NetworkHint: e.proxy.hint()}
-	var got grant
+	request := enroll.Request{InstallationID: installation, Noticef: e.Notef, NetworkHint: e.proxy.unreachableHint()}
+	var got admissionResult
 	if e.admission != nil {
-		got, err = e.useAdmission(ctx, request)
+		got, err = e.joinWithAdmission(ctx, request)
 	} else {
 		got, err = e.awaitApproval(ctx, roots, request)
 	}
@@ -354,18 +354,18 @@ func (e *enrollment) ensureAdmitted(ctx context.Context, roots string, signers [
 	if err := e.writeSigners(ctx, signers); err != nil {
 		return err
 	}
-	if err := e.installCredential(ctx, creds, got.credential, e.opts.replace || machine != ""); err != nil {
+	if err := e.installCredential(ctx, creds, got.credential, e.opts.replaceOtherPlane || machine != ""); err != nil {
 		return err
 	}
 
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
 	newMintClient(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
-	e.doc.Machine = got.credential.Machine
-	e.doc.Name = got.name
-	e.doc.Owner = got.owner
-	e.audienceKeySent = got.admitterKey != ""
-	return e.proxy.apply(ctx, e.Notef)
+	e.resultDoc.MachineID = got.credential.Machine
+	e.resultDoc.Name = got.machineName
+	e.resultDoc.Owner = got.owner
+	e.admitterHasAudienceKey = got.admitterKey != ""
+	return e.proxy.applyDuringInstall(ctx, e.Notef)
 }
 
 // readGateToken reads the gate token, if a file is given.
@@ -388,21 +388,21 @@ func (e *enrollment) readGateToken() (*wire.CredentialGate, error) {
 	return &g, nil
 }
 
-// checkService returns an error if no service manager can run the agent. It uses the plugins that ship with
+// checkServiceManager returns an error if no service manager can run the agent. It uses the plugins that ship with
 // this program (version `id`), because the installed ones may be too old to support `register --check`.
-func (e *enrollment) checkService(ctx context.Context, id string) error {
-	out, said, err := e.runRegister(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
+func (e *enrollment) checkServiceManager(ctx context.Context, id string) error {
+	out, said, err := e.runServiceRegister(ctx, filepath.Join(agentpath.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {
-		e.chooseRuntimeDir(out)
+		e.relocateRuntimeDirIfNeeded(out)
 		return ctx.Err()
 	}
 	why, hint, _ := strings.Cut(said, "\n")
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
 }
 
-// chooseRuntimeDir chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
+// relocateRuntimeDirIfNeeded chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
 // `checked` is the output of `register --check`.
-func (e *enrollment) chooseRuntimeDir(checked []byte) {
+func (e *enrollment) relocateRuntimeDirIfNeeded(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, agentpath.ServiceFile))
 	if err == nil || e.globals.runtimeDir != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
 		return
@@ -413,9 +413,9 @@ func (e *enrollment) chooseRuntimeDir(checked []byte) {
 	}
 }
 
-// runRegister runs `fleet-plugins register` from the given version directory, and returns its standard output and
+// runServiceRegister runs `fleet-plugins register` from the given version directory, and returns its standard output and
 // standard error.
-func (e *enrollment) runRegister(ctx context.Context, version string, extraArgs ...string) (out []byte, stderrText string, err error) {
+func (e *enrollment) runServiceRegister(ctx context.Context, version string, extraArgs ...string) (out []byte, stderrText string, err error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(e.dirs.Data, version, artifact.Plugins), append([]string{"register",
 		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.serviceScope, "--manager", e.opts.serviceManager}, extraArgs...)...)
@@ -426,9 +426,9 @@ func (e *enrollment) runRegister(ctx context.Context, version string, extraArgs 
 	return stdout.Bytes(), strings.TrimSpace(stderr.String()), err
 }
 
-// startService registers the service and waits for the first check-in.
-func (e *enrollment) startService(ctx context.Context) error {
-	out, said, err := e.runRegister(ctx, agentpath.CurrentLink)
+// registerAndAwaitCheckIn registers the service and waits for the first check-in.
+func (e *enrollment) registerAndAwaitCheckIn(ctx context.Context) error {
+	out, said, err := e.runServiceRegister(ctx, agentpath.CurrentLink)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -443,9 +443,9 @@ func (e *enrollment) startService(ctx context.Context) error {
 		return fmt.Errorf("cannot read the output of the service manager plugins: %.200q", out)
 	}
 
-	e.stopsAtLogout = reg.StopsAtLogout
-	if b := reg.StopsAtLogout; b != nil && e.lingerWithSudo(ctx, false) {
-		e.stopsAtLogout = nil
+	e.logoutBlocker = reg.StopsAtLogout
+	if b := reg.StopsAtLogout; b != nil && e.enableLingerWithSudo(ctx, false) {
+		e.logoutBlocker = nil
 		reg.Caveats = slices.DeleteFunc(reg.Caveats, func(caveat string) bool { return strings.HasPrefix(caveat, b.Detail) })
 	}
 
@@ -457,8 +457,8 @@ func (e *enrollment) startService(ctx context.Context) error {
 		e.Notef("warning: this installation will be lost at the next reboot: %s; %s", why, volatile.Remedy(e.dirs.Data))
 	}
 
-	e.doc.Manager = reg.Manager
-	if reg.Stopped || stopfile.Stop(e.dirs).IsSet() {
+	e.resultDoc.ServiceManager = reg.Manager
+	if reg.Stopped || stopfile.StopLatch(e.dirs).IsSet() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
@@ -485,7 +485,7 @@ func (e *enrollment) awaitFirstCheckIn(ctx context.Context) error {
 			last = err
 		case st.Credential == wire.CredentialRevoked:
 			return fault.New(fault.Refused, wire.CodeRevoked, "the plane reports that this machine was deleted")
-		case st.Machine == e.doc.Machine && st.LastCheck != nil && st.LastCheck.OK:
+		case st.Machine == e.resultDoc.MachineID && st.LastCheck != nil && st.LastCheck.OK:
 			return nil
 		case st.LastCheck != nil && st.LastCheck.Error != "":
 			last = errors.New(st.LastCheck.Error)

@@ -24,7 +24,7 @@ import (
 // readAdmission reads the file of --admission, if one is given. The file's plane takes the place of --plane and
 // --ca-pin, so that the bundle in a disk image outlasts a new URL or root.
 func (e *enrollment) readAdmission() error {
-	file := e.opts.admission
+	file := e.opts.admissionFile
 	if file == "" {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (e *enrollment) readAdmission() error {
 		e.Notef("warning: other accounts had access to the secret in %s; delete the file once the machine has joined", file)
 	}
 
-	e.opts.plane = e.admission.Plane.URL
+	e.opts.planeURL = e.admission.Plane.URL
 	e.opts.caPin = ""
 	return nil
 }
@@ -76,37 +76,37 @@ func (e *enrollment) refuseOtherAdmission(machine string) error {
 			command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, "agentd"), "uninstall"), machine)
 }
 
-// useAdmission gets a credential with the admission file.
-func (e *enrollment) useAdmission(ctx context.Context, request enroll.Request) (grant, error) {
+// joinWithAdmission gets a credential with the admission file.
+func (e *enrollment) joinWithAdmission(ctx context.Context, request enroll.Request) (admissionResult, error) {
 	file := e.admission
 	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 
 	request.AudienceKey = audienceKey
 	if !file.OneTime.Empty() {
 		own, err := agent.AdoptOneTimeKey(e.dirs.Data, file, audienceKey)
 		if err != nil {
-			return grant{}, fmt.Errorf("cannot store the machine's keys: %w", err)
+			return admissionResult{}, fmt.Errorf("cannot store the machine's keys: %w", err)
 		}
 		request.SigningKey = own.SigningKey
 	}
 
 	gate, err := e.readGateToken()
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 	if gate != nil {
 		file.Gate = gate
 	}
 
-	client, err := plane.New(credential.Plane(file.Plane), file.Gate, *e.proxy.effectiveSetting())
+	client, err := plane.New(credential.PlaneConfig(file.Plane), file.Gate, *e.proxy.effectiveSetting())
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 	defer client.Close()
 
-	doc, err := enroll.Join(ctx, client, file, request)
-	return grant{credential: doc, name: file.Name, admitterKey: file.Signer}, err
+	doc, err := enroll.JoinWithAdmission(ctx, client, file, request)
+	return admissionResult{credential: doc, machineName: file.Name, admitterKey: file.Signer}, err
 }

@@ -17,17 +17,17 @@ import (
 func admittedMachineID(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
 	st := creds.Status()
 	switch {
-	case st.Machine == "" && !replace:
+	case st.MachineID == "" && !replace:
 		return "", creds.CheckReadable()
-	case st.Machine == "" || st.Revoked:
+	case st.MachineID == "" || st.Revoked:
 		return "", nil
 	case st.PlaneURL == planeURL:
-		return st.Machine, nil
+		return st.MachineID, nil
 	case replace:
 		return "", nil
 	}
 
-	return "", fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at another plane", st.Machine).
+	return "", fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at another plane", st.MachineID).
 		WithHint("to leave that plane, run the same command with --replace")
 }
 
@@ -41,7 +41,7 @@ func admittedMachineID(creds *credential.Store, planeURL string, replace bool) (
 // because the old credential is kept until a person approves a new one.
 func (e *enrollment) isUnknownToPlane(ctx context.Context, machine, roots string) (bool, error) {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
-	p, gate := creds.Plane()
+	p, gate := creds.PlaneAndGate()
 	cred, ok := creds.CredentialToPresent()
 	if p == nil || !ok {
 		return false, nil
@@ -58,17 +58,17 @@ func (e *enrollment) isUnknownToPlane(ctx context.Context, machine, roots string
 
 	// A check-in from a second process would make the plane suspect a cloned machine, so send a read-only
 	// request instead.
-	_, _, err = client.Material(ctx, cred, wire.MaterialURL, 1)
+	_, _, err = client.FetchMaterial(ctx, cred, wire.MaterialURL, 1)
 	var r *plane.Refusal
 	switch {
-	case errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine:
+	case errors.As(err, &r) && r.Code == wire.CodeRevoked && r.RevokedMachineID == cred.MachineID:
 		e.Notef("%s was deleted at the plane, so this machine must be approved again", machine)
 		return true, nil
 	case err == nil || r != nil: // TLS succeeded with the stored roots, so this is the same plane
 		return false, nil
 	case roots == planeclient.SystemRoots || planeclient.HasRoot(p.RootsPEM, roots):
 		return false, nil
-	case e.opts.replace:
+	case e.opts.replaceOtherPlane:
 		return true, nil
 	}
 

@@ -18,10 +18,10 @@ import (
 )
 
 // awaitApproval gets a credential with a code that a person approves.
-func (e *enrollment) awaitApproval(ctx context.Context, roots string, request enroll.Request) (grant, error) {
+func (e *enrollment) awaitApproval(ctx context.Context, roots string, request enroll.Request) (admissionResult, error) {
 	gate, err := e.readGateToken()
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 
 	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), Joining: true}
@@ -31,26 +31,26 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 
 	client, err := planeclient.New(options)
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 	defer client.Close()
 
-	if e.opts.image != "" {
-		got, err := e.awaitImageApproval(ctx, client, roots, gate, request.Installation)
-		return grant{credential: got.CredentialDocument(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
+	if e.opts.firstBootDir != "" {
+		got, err := e.awaitImageApproval(ctx, client, roots, gate, request.InstallationID)
+		return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.Name, owner: got.Owner}, err
 	}
 
 	host, _ := os.Hostname()
 	request.AudienceKey, _ = e.orderAudienceKey() // a machine with a damaged journal of orders can still join with a short code
 	request.ShowCode = e.printApprovalCode
-	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.serviceScope}
+	request.MachineReport = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.serviceScope}
 
 	got, err := enroll.AwaitApproval(ctx, client, request)
 	if err != nil {
-		return grant{}, err
+		return admissionResult{}, err
 	}
 
-	return grant{credential: got.CredentialDocument(e.planeURL, roots, gate), name: got.Name, owner: got.Owner, admitterKey: got.Signer}, nil
+	return admissionResult{credential: got.CredentialDocument(e.planeURL, roots, gate), machineName: got.Name, owner: got.Owner, admitterKey: got.ApproverKey}, nil
 }
 
 // printApprovalCode prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
@@ -61,7 +61,7 @@ func (e *enrollment) printApprovalCode(a wire.EnrollAnswer, code join.Code) {
 	}
 
 	if e.JSONLines {
-		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt}
+		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, ApprovalURL: a.URL, ExpiresAt: &a.ExpiresAt}
 		if code.IsLong() {
 			doc.LongCode = code.Reveal()
 		}

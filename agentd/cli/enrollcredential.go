@@ -23,7 +23,7 @@ func (e *enrollment) installCredential(ctx context.Context, creds *credential.St
 		return err
 	}
 
-	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.effectiveSetting())
+	client, err := plane.New(credential.PlaneConfig(doc.Plane), nil, *e.proxy.effectiveSetting())
 	if err != nil {
 		return err
 	}
@@ -32,6 +32,6 @@ func (e *enrollment) installCredential(ctx context.Context, creds *credential.St
 	ctx, cancel := context.WithTimeout(ctx, fetchGateTimeout)
 	defer cancel()
 
-	creds.DiagnoseGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in
+	creds.RefetchGateToken(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// findDirs finds the directories of the installation.
-func (e *enrollment) findDirs() error {
+// resolveAndCreateDirs finds the directories of the installation.
+func (e *enrollment) resolveAndCreateDirs() error {
 	e.serviceScope = agentpath.ScopeUser
 	if e.account.UID == 0 {
 		e.serviceScope = agentpath.ScopeSystem // a user-scope service of root might stop when root logs out
@@ -25,9 +25,9 @@ func (e *enrollment) findDirs() error {
 		}
 		e.dirs.Runtime = filepath.Join(e.dirs.Data, "run")
 	} else {
-		f := installation.LocalFacts(e.account, e.Getenv)
+		f := installation.LocalPathFacts(e.account, e.Getenv)
 		f.Scope = e.serviceScope
-		if e.dirs, err = installation.Resolve(f); err != nil {
+		if e.dirs, err = installation.ResolveDirs(f); err != nil {
 			return err
 		}
 
@@ -42,7 +42,7 @@ func (e *enrollment) findDirs() error {
 		}
 	}
 
-	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
+	if rec, err := installation.ReadServiceRecord(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
 		e.dirs.Runtime = rec.RuntimeDir // keep the recorded directory: the agent and its sessions have their sockets in it
 	}
 
@@ -59,7 +59,7 @@ func (e *enrollment) findDirs() error {
 // other scope. Enrolling would register the same account as a second machine.
 func (e *enrollment) refuseOtherScope(f agentpath.Facts) error {
 	registered := func(d agentpath.Dirs) bool {
-		_, err := installation.ReadService(d.Data)
+		_, err := installation.ReadServiceRecord(d.Data)
 		return err == nil
 	}
 
@@ -67,7 +67,7 @@ func (e *enrollment) refuseOtherScope(f agentpath.Facts) error {
 		f.Scope = agentpath.ScopeUser
 	}
 
-	other, err := installation.Resolve(f)
+	other, err := installation.ResolveDirs(f)
 	if err != nil || registered(e.dirs) || !registered(other) {
 		return nil
 	}

@@ -22,40 +22,40 @@ import (
 // removes it when the machine has joined.
 func (e *enrollment) awaitImageApproval(
 	ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text,
-) (enroll.Approved, error) {
+) (enroll.ApprovedMachine, error) {
 	var files [3][]byte
 	for i, name := range []string{"image-key", "serial", "model"} {
 		var err error
-		if files[i], err = durable.ReadPrivate(filepath.Join(e.opts.image, name), 4<<10); err != nil {
-			return enroll.Approved{}, err
+		if files[i], err = durable.ReadPrivate(filepath.Join(e.opts.firstBootDir, name), 4<<10); err != nil {
+			return enroll.ApprovedMachine{}, err
 		}
 	}
 
 	key, err := join.ParseImageKey(files[0])
 	if err != nil {
-		return enroll.Approved{}, fmt.Errorf("cannot use the key in %s: %w", e.opts.image, err)
+		return enroll.ApprovedMachine{}, fmt.Errorf("cannot use the key in %s: %w", e.opts.firstBootDir, err)
 	}
 
-	rotator, err := plane.New(credential.Plane{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.effectiveSetting())
+	rotator, err := plane.New(credential.PlaneConfig{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.effectiveSetting())
 	if err != nil {
-		return enroll.Approved{}, err
+		return enroll.ApprovedMachine{}, err
 	}
 	defer rotator.Close()
 
-	device := enroll.ImageCopy{FirstBootDir: e.opts.image, DataDir: e.dirs.Data, Key: key, Plane: p, Rotator: rotator}
-	asking, err := device.Credential()
+	device := enroll.ImageEnrollment{FirstBootDir: e.opts.firstBootDir, DataDir: e.dirs.Data, ImageKey: key, Plane: p, Rotator: rotator}
+	asking, err := device.EnsureRequestSecret()
 	if err != nil {
-		return enroll.Approved{}, err
+		return enroll.ApprovedMachine{}, err
 	}
 
 	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
-		return enroll.Approved{}, err
+		return enroll.ApprovedMachine{}, err
 	}
 
-	keys, err := agent.PublicKeys(e.dirs.Data, audienceKey)
+	keys, err := agent.EnsurePublicKeys(e.dirs.Data, audienceKey)
 	if err != nil {
-		return enroll.Approved{}, err
+		return enroll.ApprovedMachine{}, err
 	}
 
 	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,

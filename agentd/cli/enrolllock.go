@@ -16,9 +16,9 @@ import (
 // enrollLock keeps installs, updates, uninstalls and other enrollments away from the data directory. It holds the
 // lock that all of these share. It also holds enroll.lock, the only lock that a released `agentd enroll` takes.
 type enrollLock struct {
-	dataDir     string
-	enrollFile  *os.File
-	holdsShared bool // this process holds the shared lock
+	dataDir          string
+	enrollLockFile   *os.File
+	holdsInstallLock bool // this process holds the shared lock
 }
 
 // lockForEnroll takes both locks. Like an install, it does not wait.
@@ -38,7 +38,7 @@ func lockForEnroll(ctx context.Context, data string) (*enrollLock, error) {
 		return nil, err
 	}
 
-	return &enrollLock{dataDir: data, enrollFile: f, holdsShared: true}, nil
+	return &enrollLock{dataDir: data, enrollLockFile: f, holdsInstallLock: true}, nil
 }
 
 // lockError explains a flock(2) error. Only ErrHeld means that another process holds the lock. The call can
@@ -57,18 +57,18 @@ func (l *enrollLock) releaseDuring(ctx context.Context, child func() error, wait
 	if err := lock.Release(l.dataDir); err != nil {
 		return fmt.Errorf("cannot unlock the data directory: %w", err)
 	}
-	l.holdsShared = false
+	l.holdsInstallLock = false
 	if err := child(); err != nil {
 		return err
 	}
 	err := lock.Wait(ctx, func() error { return lock.Try(ctx, l.dataDir) }, waiting)
-	l.holdsShared = err == nil
+	l.holdsInstallLock = err == nil
 	return err
 }
 
 func (l *enrollLock) release() {
-	if l.holdsShared {
+	if l.holdsInstallLock {
 		lock.Release(l.dataDir) // if this fails, the lock ends with this process
 	}
-	l.enrollFile.Close()
+	l.enrollLockFile.Close()
 }

@@ -22,8 +22,8 @@ const (
 	probeTimeout = 15 * time.Second
 )
 
-// lingerWithSudo enables lingering as root, which is the only way without polkit. It reports whether that worked.
-func (e *enrollment) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
+// enableLingerWithSudo enables lingering as root, which is the only way without polkit. It reports whether that worked.
+func (e *enrollment) enableLingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
 
@@ -48,10 +48,10 @@ func (e *enrollment) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 // ensureLingering asks for the sudo password if lingering needs it. It returns the reason why the agent will still stop at
 // the account's last logout, or nil.
 func (e *enrollment) ensureLingering(ctx context.Context) *wire.Blocker {
-	if e.stopsAtLogout != nil {
+	if e.logoutBlocker != nil {
 		mayPrompt := e.Interactive() && !e.WantsJSON()
-		if !mayPrompt || !e.lingerWithSudo(ctx, true) {
-			return e.stopsAtLogout
+		if !mayPrompt || !e.enableLingerWithSudo(ctx, true) {
+			return e.logoutBlocker
 		}
 	}
 

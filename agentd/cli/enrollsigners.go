@@ -18,10 +18,10 @@ import (
 // --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
 func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 	flag := "signers"
-	file := e.opts.signers
+	file := e.opts.signersFile
 	if file == "" && !admitted {
 		flag = "initial-signers"
-		file = e.opts.initialSigners
+		file = e.opts.initialSignersFile
 	}
 
 	if file == "" {
@@ -44,7 +44,7 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 
 	if list, err := signerfile.ParseTeam(b); err == nil {
 		list.TakeOver = true // an enrollment replaces all signers
-		e.teamList = &list
+		e.teamMemberList = &list
 	}
 
 	for _, warning := range warnings {
@@ -66,17 +66,17 @@ func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error
 		return nil
 	}
 
-	if e.teamList == nil {
+	if e.teamMemberList == nil {
 		return e.replaceSigners(ctx, keys)
 	}
 
-	return signers.WithTeamList(ctx, e.dirs.Data, *e.teamList, signers.Now, func(change signers.Change) error {
-		if _, err := syncAuthorizedKeys(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
+	return signers.AcceptTeamList(ctx, e.dirs.Data, *e.teamMemberList, signers.LocalChangeNumber, func(change signers.TeamListChange) error {
+		if _, err := syncAuthorizedKeys(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.AuthorizedKeysList()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
 		}
 		// What is left of `keys` is the person who has admitted the machine.
 		others := slices.DeleteFunc(slices.Clone(keys), func(key wire.Signer) bool {
-			_, sent := signerfile.Find(e.teamList.Keys, key.Fingerprint)
+			_, sent := signerfile.Find(e.teamMemberList.Keys, key.Fingerprint)
 			_, counts := signerfile.Find(change.Keys, key.Fingerprint)
 			return sent || counts
 		})
@@ -86,8 +86,8 @@ func (e *enrollment) writeSigners(ctx context.Context, keys []wire.Signer) error
 
 func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) error {
 	// The narrowed keys go too, because the signers that are being replaced added them.
-	dropped, err := signers.Replace(e.dirs.Data, keys)
-	announceSigners(ctx, e.dirs)
+	dropped, err := signers.ReplaceAll(e.dirs.Data, keys)
+	requestSignerReport(ctx, e.dirs)
 	if err == nil && len(dropped) > 0 {
 		e.Notef("removed the signers that are not in the new list: %s", signerfile.DescribeKeys(dropped))
 	}
@@ -97,7 +97,7 @@ func (e *enrollment) replaceSigners(ctx context.Context, keys []wire.Signer) err
 // addAdmitterKey adds the key of the person who admitted the machine to its first signers. "key" is "" if it is not
 // known. A list from --signers stays as it is, and so do the rights of a key that the list has already.
 func (e *enrollment) addAdmitterKey(keys []wire.Signer, key string) ([]wire.Signer, error) {
-	if key == "" || e.opts.signers != "" {
+	if key == "" || e.opts.signersFile != "" {
 		return keys, nil
 	}
 
@@ -107,7 +107,7 @@ func (e *enrollment) addAdmitterKey(keys []wire.Signer, key string) ([]wire.Sign
 	}
 
 	for _, admitter := range admitters {
-		hasLeft := e.teamList != nil && slices.Contains(e.teamList.RemovedKeys, admitter.Fingerprint)
+		hasLeft := e.teamMemberList != nil && slices.Contains(e.teamMemberList.RemovedKeys, admitter.Fingerprint)
 		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}

@@ -18,9 +18,9 @@ func refuseIfDiskForgets(ctx context.Context, d agentpath.Dirs) error {
 	return errIfDiskForgets(ctx, d, "this change would be lost at the next reboot")
 }
 
-// reportTemporaryRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
+// errIfRemovalTemporary is for a change that removes keys. Such a change is made in any case, so that the keys are out at
 // least until the boot, and so that the plane's word about the disk cannot keep a key in.
-func reportTemporaryRemoval(ctx context.Context, d agentpath.Dirs) error {
+func errIfRemovalTemporary(ctx context.Context, d agentpath.Dirs) error {
 	return errIfDiskForgets(ctx, d, "this change to the signers lasts only until the next reboot, which restores any removed keys")
 }
 

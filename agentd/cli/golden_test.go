@@ -9,8 +9,8 @@ import (
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"agent-id":             idDoc{Schema: schemaID},
-		"credential-installed": installedDoc{Schema: schemaInstalled},
+		"credential-installed": credentialInstalledDoc{Schema: schemaInstalled},
 		"enroll":               enrollDoc{Schema: schemaEnroll},
-		"tokens-revoked":       revokedDoc{Schema: schemaRevoked},
+		"tokens-revoked":       tokensRevokedDoc{Schema: schemaRevoked},
 	})
 }

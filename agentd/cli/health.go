@@ -13,7 +13,7 @@ func healthCommand() *command.Command {
 	return &command.Command{Name: "health", Summary: "show the last result and output of each health check",
 		Help: `A health check is an executable in the directory $FLEET_CHECKS. The agent runs it every minute, and
 agentd probe runs it now. The exit code is 0 even if a check fails.`,
-		Flags: command.JSONFlags(false), Run: inInstallation(showHealth)}
+		Flags: command.JSONFlags(false), Run: withExistingInstallation(showHealth)}
 }
 
 func showHealth(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -18,8 +18,8 @@ import (
 const restartTimeout = 15 * time.Second
 
 type loginOptions struct {
-	keep     bool
-	shellPID int
+	saveForOrders bool
+	shellPID      int
 }
 
 func loginCommand() *command.Command {
@@ -27,7 +27,7 @@ func loginCommand() *command.Command {
 	return &command.Command{Name: "login", Summary: "print a token for starting sessions with the environment of this login",
 		Help: `Sessions started with the token inherit the environment variables, umask and resource limits of
 the shell in which you run this command. fleet runs it once per SSH connection.`,
-		Flags: command.Flags{command.Bool(&opts.keep, "keep", "save the environment for orders instead of printing a token, as fleet install does"),
+		Flags: command.Flags{command.Bool(&opts.saveForOrders, "keep", "save the environment for orders instead of printing a token, as fleet install does"),
 			command.Int(&opts.shellPID, "process", 0, "use the initial environment of process `PID` (Linux only)")},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := findDirs(ctx, c)
@@ -35,16 +35,16 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 				return err
 			}
 
-			l := login.ReadFromParent(ctx, acct.Home, opts.shellPID)
+			l := login.CaptureFromParent(ctx, acct.Home, opts.shellPID)
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
-			if opts.keep {
+			if opts.saveForOrders {
 				// Orders come from other people too.
 				l.Env = slices.DeleteFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "SUDO_") })
 				return login.Save(d.Data, l)
 			}
 
 			for {
-				minted, err := newToken(ctx, d.Runtime, wire.TokenMint{Login: l, By: actorOf(c)})
+				minted, err := requestToken(ctx, d.Runtime, wire.TokenMint{Login: l, By: actorOf(c)})
 				if err == nil {
 					_, err = c.Stdout.Println(minted.Token)
 					return err
@@ -72,13 +72,13 @@ func actorOf(c *command.Call) wire.Actor {
 	return wire.Actor{Name: c.Getenv(wire.ClaimedPersonEnvVar), Source: wire.SourceClaimed}
 }
 
-// saveLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for
+// saveLoginEnvIfMissing saves the umask, the limits and the general variables of this shell for orders, as fleet install does for
 // its SSH login. It keeps a login that is saved already. The agent works without one, so a failure is only a note.
-func (e *enrollment) saveLogin(ctx context.Context) {
+func (e *enrollment) saveLoginEnvIfMissing(ctx context.Context) {
 	if kept, _ := login.Load(e.dirs.Data); kept != nil {
 		return
 	}
-	l := login.ReadInteractive(ctx, e.account.Home, os.Environ())
+	l := login.CaptureGeneralVariables(ctx, e.account.Home, os.Environ())
 	l.Env = append(l.Env, wire.Bytes("SHELL="+e.account.Shell))
 	if err := login.Save(e.dirs.Data, l); err != nil {
 		e.Notef("cannot save this shell's umask and environment, so orders will not inherit them: %v", err)

@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run. Hosts
+// yieldIfOtherHost reports whether the installation belongs to another host, in which case agentd must not run. Hosts
 // that share a home directory also share the service files, so each host tries to start the agents of all the others
 // too.
-func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wire.ServiceRecord) (bool, error) {
+func yieldIfOtherHost(ctx context.Context, c *command.Call, data string, rec *wire.ServiceRecord) (bool, error) {
 	if c.Getenv(socketsEnv) != "" { // a restart in place: the agent was already running on this host
 		return false, nil
 	}
@@ -27,7 +27,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 
 	f := errOtherHost(data)
 	c.Notef("agentd: %s; %s", f.Msg, f.Hint)
-	if err := installation.MarkShared(data); err != nil {
+	if err := installation.MarkHomeShared(data); err != nil {
 		c.Notef("agentd: cannot record that several hosts share the home directory: %v", err)
 	}
 
@@ -46,11 +46,11 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	return true, nil
 }
 
-// requireThisHost returns an error if the installation belongs to another host. With --adopt, it assigns the
+// requireOrAdoptHost returns an error if the installation belongs to another host. With --adopt, it assigns the
 // installation to this host instead.
-func requireThisHost(data string, adopt bool) error {
+func requireOrAdoptHost(data string, adopt bool) error {
 	if adopt {
-		return installation.Adopt(data)
+		return installation.AdoptFromOtherHost(data)
 	}
 	if foreign, err := installation.BelongsToOtherHost(data); !foreign {
 		return err

@@ -23,12 +23,12 @@ func outputCommand() *command.Command {
 		Help:      "agentd does not need to be running. If the order is still running, this prints the output so far.",
 		MinArgs:   1,
 		MaxArgs:   1,
-		Run:       inDirs(runOutput),
+		Run:       withDirs(runOutput),
 	}
 }
 
 func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
-	sessions := &session.Manager{Dir: filepath.Join(d.Data, agentpath.SessionsDir), RuntimeDir: d.Runtime, Log: hclog.NewNullLogger()}
+	sessions := &session.Manager{SessionsDir: filepath.Join(d.Data, agentpath.SessionsDir), RuntimeDir: d.Runtime, Log: hclog.NewNullLogger()}
 	stored, err := sessions.OrderOutput(c.Arg(0))
 	if errors.Is(err, session.ErrNotFound) {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no output for the order %s", c.Arg(0))
@@ -46,7 +46,7 @@ func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 		case err != nil || !ok:
 			return err
 		case chunk.Data == nil:
-			c.Notef("agentd: %d bytes of output are missing because the machine deleted them", chunk.To-chunk.Offset)
+			c.Notef("agentd: %d bytes of output are missing because the machine deleted them", chunk.LostEndOffset-chunk.Offset)
 		case chunk.Stream == outputspool.Stderr:
 			_, err = c.Stderr.Raw().Write(chunk.Data)
 		default:

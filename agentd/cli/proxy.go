@@ -19,19 +19,19 @@ import (
 )
 
 type proxySetOptions struct {
-	proxy proxyflag.Options
-	force bool
-	next  bool
+	proxy       proxyflag.Options
+	skipTest    bool
+	storeAsNext bool
 }
 
 func proxyCommand() *command.Command {
 	set := new(proxySetOptions)
 	return &command.Command{Name: "proxy", Summary: "manage the proxy through which this machine reaches the plane",
 		Sub: []*command.Command{
-			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
+			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: withDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
-				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.force), proxyflag.NextFlag(&set.next)), Run: inDirs(set.run)},
-			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: inDirs(detectProxy)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.ForceFlag(&set.skipTest), proxyflag.NextFlag(&set.storeAsNext)), Run: withDirs(set.run)},
+			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: withDirs(detectAndStoreProxy)},
 		}}
 }
 
@@ -54,7 +54,7 @@ func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.Proxy {
 	if s == nil {
 		return wire.Proxy{Schema: wire.SchemaProxy}
 	}
-	p, _ := credential.Open(credential.Dir(d.Data)).Plane()
+	p, _ := credential.Open(credential.Dir(d.Data)).PlaneAndGate()
 	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.IsUsedFor(p.URL))}
 }
 
@@ -68,11 +68,11 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	}
 
 	plan := planProxy(ctx, c, d, choice)
-	plan.clearsNext = c.Getenv(proxy.InstallingVariable) == ""
-	if opts.next {
+	plan.clearsStoredNext = c.Getenv(proxy.InstallingVariable) == ""
+	if opts.storeAsNext {
 		err = plan.storeAsNext(ctx)
 	} else {
-		err = plan.testAndStore(ctx, opts.force)
+		err = plan.testAndStore(ctx, opts.skipTest)
 	}
 	if err != nil {
 		return err
@@ -81,8 +81,8 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	return showProxy(ctx, c, d)
 }
 
-func detectProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	return planProxy(ctx, c, d, proxy.Choice{}).apply(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
+func detectAndStoreProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+	return planProxy(ctx, c, d, proxy.Choice{}).applyDuringInstall(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
 }
 
 // proxyPlan is a planned change to the machine's proxy setting. The new setting is stored only after a test
@@ -91,26 +91,26 @@ func detectProxy(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 type proxyPlan struct {
 	dirs       agentpath.Dirs
 	stored     *proxy.Setting // the setting on disk, or nil
-	next       *proxy.Setting // the new setting, or nil if nothing changes
+	proposed   *proxy.Setting // the new setting, or nil if nothing changes
 	isExplicit bool           // the new setting was given explicitly, not detected
-	// clearsNext drops the setting of --next. An install must not do that, because scripts repeat it.
-	clearsNext bool
+	// clearsStoredNext drops the setting of --next. An install must not do that, because scripts repeat it.
+	clearsStoredNext bool
 }
 
 func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice proxy.Choice) proxyPlan {
 	env := map[string]string{}
-	for _, kv := range login.Read(ctx, c.Getenv("HOME"), os.Environ()).Env {
+	for _, kv := range login.Capture(ctx, c.Getenv("HOME"), os.Environ()).Env {
 		k, v, _ := strings.Cut(string(kv), "=")
 		env[k] = v
 	}
 	stored, _ := proxy.Load(d.Data) // treat a damaged file as missing; the running agent reports the damage
 	next := choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored)
-	return proxyPlan{dirs: d, stored: stored, next: next, isExplicit: !choice.Value.Empty()}
+	return proxyPlan{dirs: d, stored: stored, proposed: next, isExplicit: !choice.Value.Empty()}
 }
 
 // effectiveSetting returns the proxy setting that will apply once the plan is carried out.
 func (p proxyPlan) effectiveSetting() *proxy.Setting {
-	return cmp.Or(p.next, p.stored, &proxy.Setting{})
+	return cmp.Or(p.proposed, p.stored, &proxy.Setting{})
 }
 
 // withProxyHint adds a hint about proxies if err reports that the plane is unreachable.
@@ -122,11 +122,11 @@ func (p proxyPlan) withProxyHint(err error) error {
 	if f.Hint != "" && p.effectiveSetting().Address() == "" {
 		return err
 	}
-	return f.WithHint("%s", p.hint())
+	return f.WithHint("%s", p.unreachableHint())
 }
 
-// hint suggests another route to an unreachable plane. It returns "" if the user chose the route.
-func (p proxyPlan) hint() string {
+// unreachableHint suggests another route to an unreachable plane. It returns "" if the user chose the route.
+func (p proxyPlan) unreachableHint() string {
 	switch address := p.effectiveSetting().Address(); {
 	case p.isExplicit:
 		return ""
@@ -136,17 +136,17 @@ func (p proxyPlan) hint() string {
 	return "if this machine needs a proxy, add --proxy URL"
 }
 
-// apply makes the change during an install, and reports the result with notef(). If a proxy was only detected in the
+// applyDuringInstall makes the change during an install, and reports the result with notef(). If a proxy was only detected in the
 // login environment and cannot reach the plane, the install continues without it. Many proxies reach only the
 // internet, and the plane may be on the internal network.
-func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error {
-	if p.next == nil {
+func (p proxyPlan) applyDuringInstall(ctx context.Context, notef func(string, ...any)) error {
+	if p.proposed == nil {
 		return nil
 	}
 
 	switch err := p.testAndStore(ctx, false); {
 	case err == nil:
-		notef("the machine %s", proxyDoc(p.next, p.dirs).Describe())
+		notef("the machine %s", proxyDoc(p.proposed, p.dirs).Describe())
 	case p.isExplicit || ctx.Err() != nil:
 		return err
 	default:
@@ -154,7 +154,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 		if p.stored == nil {
 			// The service may inherit the same unusable HTTPS_PROXY, so store an explicit "no proxy" setting.
 			// If a direct connection fails too, the first check-in reports the error.
-			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.testAndStore(ctx, false)
+			proxyPlan{dirs: p.dirs, proposed: &proxy.Setting{}}.testAndStore(ctx, false)
 		}
 	}
 
@@ -163,32 +163,32 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 
 // testAndStore tests the new setting (unless `force` is set), writes it, and notifies the agent if it is running.
 func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
-	if err := p.next.Check(); err != nil {
+	if err := p.proposed.Check(); err != nil {
 		return err
 	}
 
-	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).Plane(); at != nil && !force {
+	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).PlaneAndGate(); at != nil && !force {
 		// The service does not inherit these variables from the login. Unset them, so that the test trusts the same
 		// roots as the service.
 		os.Unsetenv("SSL_CERT_FILE")
 		os.Unsetenv("SSL_CERT_DIR")
-		client, err := plane.New(*at, gate, *p.next)
+		client, err := plane.New(*at, gate, *p.proposed)
 		if err != nil {
 			return err
 		}
 		defer client.Close()
 		// A refusal or a clock error still proves that the connection reached the plane.
-		if err := client.Reach(ctx); err != nil && !errors.As(err, new(*plane.Refusal)) && !errors.As(err, new(*plane.ClockError)) {
+		if err := client.CheckConnection(ctx); err != nil && !errors.As(err, new(*plane.Refusal)) && !errors.As(err, new(*plane.ClockError)) {
 			return fault.New(fault.Unreachable, "plane_unreachable", "%w; the proxy setting is unchanged", err)
 		}
 	}
 
-	if p.clearsNext { // first, so that the agent cannot replace the new setting with the prepared one
+	if p.clearsStoredNext { // first, so that the agent cannot replace the new setting with the prepared one
 		if err := proxy.ClearNext(p.dirs.Data); err != nil {
 			return err
 		}
 	}
-	if err := p.next.Store(p.dirs.Data); err != nil {
+	if err := p.proposed.Store(p.dirs.Data); err != nil {
 		return err
 	}
 
@@ -198,10 +198,10 @@ func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
 
 // storeAsNext stores the new setting for package proxywatch. It cannot be tested, because it may not work yet.
 func (p proxyPlan) storeAsNext(ctx context.Context) error {
-	if err := p.next.Check(); err != nil {
+	if err := p.proposed.Check(); err != nil {
 		return err
 	}
-	if err := p.next.StoreNext(p.dirs.Data); err != nil {
+	if err := p.proposed.StoreNext(p.dirs.Data); err != nil {
 		return err
 	}
 

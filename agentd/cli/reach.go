@@ -31,7 +31,7 @@ func reachCommand() *command.Command {
 				return fault.Usage
 			}
 
-			if err := agent.ReachAfresh(ctx, args[0], to, lag); err != nil {
+			if err := agent.ReachWithStoredConfig(ctx, args[0], to, lag); err != nil {
 				fmt.Fprintln(std.Stderr, err)
 				return fault.Unreachable
 			}

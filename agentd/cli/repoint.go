@@ -26,7 +26,7 @@ func repointCommand() *command.Command {
 		Name: "repoint", Summary: "replace the plane's URL or root certificate if the stored one does not work",
 		Help: "The input is a JSON object with the fields url and roots_pem. Nothing changes if the stored\n" +
 			"values work or the new ones do not. The credential is kept. fleet install runs this command.",
-		Run: inDirs(runRepoint),
+		Run: withDirs(runRepoint),
 	}
 }
 
@@ -38,8 +38,8 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	}
 
 	store := credential.Open(credential.Dir(d.Data))
-	stored, _ := store.Plane()
-	given := credential.Plane{URL: doc.URL, RootsPEM: doc.RootsPEM}
+	stored, _ := store.PlaneAndGate()
+	given := credential.PlaneConfig{URL: doc.URL, RootsPEM: doc.RootsPEM}
 	if stored != nil && stored.URL == given.URL && stored.RootsPEM == given.RootsPEM {
 		return nil
 	}
@@ -51,7 +51,7 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 		return nil
 	}
 
-	if err := store.Repoint(given.URL, given.RootsPEM); err != nil {
+	if err := store.ReplaceURLAndRoots(given.URL, given.RootsPEM); err != nil {
 		return fmt.Errorf("cannot write the plane's URL and roots: %w", err)
 	}
 
@@ -61,7 +61,7 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 }
 
 // canReachPlane reports whether the plane answers a request without a credential.
-func canReachPlane(ctx context.Context, p credential.Plane, via proxy.Setting) bool {
+func canReachPlane(ctx context.Context, p credential.PlaneConfig, via proxy.Setting) bool {
 	client, err := plane.New(p, nil, via)
 	if err != nil {
 		return false
@@ -69,5 +69,5 @@ func canReachPlane(ctx context.Context, p credential.Plane, via proxy.Setting) b
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	return client.Reach(ctx) == nil
+	return client.CheckConnection(ctx) == nil
 }

@@ -16,7 +16,7 @@ const restartWaitTimeout = 30 * time.Second
 func restartCommand() *command.Command {
 	return &command.Command{Name: "restart", Summary: "restart the running agent", Flags: command.JSONFlags(false),
 		Help: "Running sessions continue. The command can run as an order.",
-		Run:  inDirs(runRestart)}
+		Run:  withDirs(runRestart)}
 }
 
 func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

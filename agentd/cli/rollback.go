@@ -13,7 +13,7 @@ func rollbackCommand() *command.Command {
 		Help: `Running sessions continue. If the previous version does not check in, the machine
 returns to the current one. A second rollback undoes the first. The command can run
 as an order.`,
-		Flags: command.JSONFlags(false), Run: inInstallation(runRollback)}
+		Flags: command.JSONFlags(false), Run: withExistingInstallation(runRollback)}
 }
 
 func runRollback(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -36,7 +36,7 @@ const spareThreads = 8
 const exitSignalled = 128 + int(syscall.SIGTERM)
 
 type runOptions struct {
-	listen string
+	loopbackAddr string
 }
 
 func runCommand(version string) *command.Command {
@@ -44,14 +44,14 @@ func runCommand(version string) *command.Command {
 	return &command.Command{Name: "run", Summary: "run the agent in the foreground, as service managers do",
 		Help: "If a user stopped the agent with `agentd stop`, this command exits immediately with code 0.\n" +
 			"SIGTERM stops the agent. SIGHUP reloads its credential files.",
-		Flags: command.Flags{command.String(&opts.listen, "listen", "",
+		Flags: command.Flags{command.String(&opts.loopbackAddr, "listen", "",
 			"also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
-		Run: func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts, version) }}
+		Run: func(ctx context.Context, c *command.Call) error { return runAgent(ctx, c, opts, version) }}
 }
 
-func run(ctx context.Context, c *command.Call, opts runOptions, version string) error {
-	if opts.listen != "" {
-		if _, err := agentpath.ParseLoopback(opts.listen); err != nil {
+func runAgent(ctx context.Context, c *command.Call, opts runOptions, version string) error {
+	if opts.loopbackAddr != "" {
+		if _, err := agentpath.ParseLoopback(opts.loopbackAddr); err != nil {
 			return fault.Usagef("cannot listen: %s", err)
 		}
 	}
@@ -66,7 +66,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 	}
 
-	repair, _ := agent.Repair(d.Data) // the agent tries again, and logs an error
+	repair, _ := agent.RepairDataFiles(d.Data) // the agent tries again, and logs an error
 	if len(repair.Repaired) > 0 {
 		d, _, err = findDirs(ctx, c) // the service record names the runtime directory
 	}
@@ -74,16 +74,16 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		return err
 	}
 
-	rec, _ := installation.ReadService(d.Data)
-	if left, err := leaveToOtherHost(ctx, c, d.Data, rec); left || err != nil {
+	rec, _ := installation.ReadServiceRecord(d.Data)
+	if left, err := yieldIfOtherHost(ctx, c, d.Data, rec); left || err != nil {
 		return err
 	}
 
-	if err := installation.Claim(d.Data); err != nil {
+	if err := installation.ClaimForThisHost(d.Data); err != nil {
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 
-	if l := stopfile.Stop(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
+	if l := stopfile.StopLatch(d); l.IsSet() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}
@@ -98,14 +98,14 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	}
 
 	file := logfile.Open(filepath.Join(d.Data, agentpath.LogFile))
-	stderr := logfile.LimitOutput(c.Stderr.Raw(), filepath.Join(d.Data, agentpath.ServiceLogFile))
+	stderr := logfile.TruncatingWriter(c.Stderr.Raw(), filepath.Join(d.Data, agentpath.ServiceLogFile))
 	lines := logfile.NewQueue(io.MultiWriter(file, stderr))
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
 
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.NewWriter(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		ChildPIDs: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.InheritedSockets(c.Getenv(socketsEnv)), LoopbackAddr: opts.listen, RepairedFiles: repair.Repaired}
+		PIDsToReap: parsePIDs(c.Getenv(childrenEnv)), HandoverSockets: agent.InheritedSockets(c.Getenv(socketsEnv)), LoopbackAddr: opts.loopbackAddr, FilesRepairedAtStart: repair.Repaired}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.GroupsAtStart) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
@@ -118,19 +118,19 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	switch {
 	case err == nil:
 		crashguard.RecordCleanExit(d.Data)
-		if rec != nil && rec.Manager == "launchd" && !stopfile.Stop(d).IsSet() {
+		if rec != nil && rec.Manager == "launchd" && !stopfile.StopLatch(d).IsSet() {
 			return &command.Exit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
 		}
-	case errors.Is(err, agent.ErrHandoff):
+	case errors.Is(err, agent.ErrReexec):
 		crashguard.ResetCrashCount(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
-		os.Setenv(childrenEnv, formatPIDs(append(a.ChildPIDs, startUpdateMonitor(d, a.Trial, log)...)))
+		os.Setenv(childrenEnv, formatPIDs(append(a.PIDsToReap, startUpdateMonitor(d, a.NextTrial, log)...)))
 		groups, _ := json.Marshal(a.GroupsAtStart)
 		os.Setenv(groupsEnv, string(groups))
-		os.Setenv(socketsEnv, a.Sockets.String())
-		a.Sockets.ClearCloseOnExec()
-		err := reexec(d, a.Trial.Artifact, log, flush)
+		os.Setenv(socketsEnv, a.HandoverSockets.String())
+		a.HandoverSockets.ClearCloseOnExec()
+		err := reexec(d, a.NextTrial.ArtifactID, log, flush)
 		runtime.KeepAlive(a)
 		return err
 	case errors.Is(err, agent.ErrAlreadyRunning):
@@ -150,7 +150,7 @@ const socketsEnv = "FLEET_AGENTD_SOCKETS"
 // already has. It holds their process IDs, separated by commas.
 const childrenEnv = "FLEET_AGENTD_CHILDREN"
 
-func inheritedChildren(list string) (pids []int) {
+func parsePIDs(list string) (pids []int) {
 	for _, f := range strings.Split(list, ",") {
 		if pid, err := strconv.Atoi(f); err == nil && pid > 1 {
 			pids = append(pids, pid)

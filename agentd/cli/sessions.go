@@ -16,7 +16,7 @@ import (
 func sessionsCommand() *command.Command {
 	return &command.Command{Name: "sessions", Summary: "list running and finished sessions and orders",
 		Help:  "Use agentd output to print an order's output. Orders still waiting at the plane are not listed.",
-		Flags: command.JSONFlags(false), Run: inDirs(runSessions)}
+		Flags: command.JSONFlags(false), Run: withDirs(runSessions)}
 }
 
 func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {

@@ -22,12 +22,12 @@ import (
 const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
-	narrowing keylimitflags.Options
-	number    int64
+	keyLimits     keylimitflags.Options
+	requestTimeMS int64
 }
 
 type signersRemoveOptions struct {
-	number int64
+	requestTimeMS int64
 }
 
 func signersCommand() *command.Command {
@@ -35,27 +35,27 @@ func signersCommand() *command.Command {
 	var remove signersRemoveOptions
 	return &command.Command{Name: "signers", Summary: "manage the keys whose signatures this machine accepts",
 		Sub: []*command.Command{
-			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: inDirs(listSigners)},
+			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: withDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: add.narrowing.Flags().With(numberFlag(&add.number)),
-				Run:   inDirs(add.run)},
+				Flags: add.keyLimits.Flags().With(requestTimeFlag(&add.requestTimeMS)),
+				Run:   withDirs(add.run)},
 			{
 				Name:      "rm",
 				ArgsUsage: "FINGERPRINT…",
 				Summary:   "remove keys",
 				MinArgs:   1,
 				MaxArgs:   -1,
-				Flags:     command.Flags{numberFlag(&remove.number)},
-				Run:       inDirs(remove.run),
+				Flags:     command.Flags{requestTimeFlag(&remove.requestTimeMS)},
+				Run:       withDirs(remove.run),
 			},
 			signersSyncCommand(),
-			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
-			{Name: "pin", Summary: "print the pin of the current member list, for fleet team sync", Hidden: true, Run: inDirs(printPin)},
-			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
+			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: withDirs(printMemberListChain)},
+			{Name: "pin", Summary: "print the pin of the current member list, for fleet team sync", Hidden: true, Run: withDirs(printMemberListPin)},
+			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: withDirs(recordInstalledSigners)},
 		}}
 }
 
-func numberFlag(into *int64) command.Flag {
+func requestTimeFlag(into *int64) command.Flag {
 	return command.Int(into, "number", 0, "time of the request, in `MS` since 1970 (default: now); never overrides a later removal")
 }
 
@@ -97,15 +97,15 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 		c.Notef("warning: %s", warning)
 	}
 
-	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
+	if keys, err = opts.keyLimits.Apply(keys, time.Now()); err != nil {
 		return err
 	}
-	if err := cmp.Or(refuseHiddenWidening(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {
+	if err := cmp.Or(refuseDroppingAllowlist(d.Data, keys), refuseIfDiskForgets(ctx, d)); err != nil {
 		return err
 	}
 	defer trackSignerChanges(ctx, c, d)()
 
-	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.ChangeNumber(opts.number), signers.Now))
+	changed, err := signers.AddOrUpdate(d.Data, keys, cmp.Or(signers.ChangeNumber(opts.requestTimeMS), signers.LocalChangeNumber))
 	if errors.Is(err, signers.ErrRemovedSince) {
 		return fault.New(fault.Refused, "signer_removed", "%w", err)
 	}
@@ -117,9 +117,9 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	return nil
 }
 
-// refuseHiddenWidening returns an error if --orders-only or --until alone would free a key from its list of commands. A
+// refuseDroppingAllowlist returns an error if --orders-only or --until alone would free a key from its list of commands. A
 // person who gives these flags means to narrow the key, or to change its date.
-func refuseHiddenWidening(data string, keys []wire.Signer) error {
+func refuseDroppingAllowlist(data string, keys []wire.Signer) error {
 	have, err := signers.List(data)
 	if err != nil {
 		return err
@@ -138,26 +138,26 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 
 func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	defer trackSignerChanges(ctx, c, d)()
-	missing, err := signers.Remove(d.Data, c.Args, signers.ChangeNumber(cmp.Or(opts.number, time.Now().UnixMilli())))
+	missing, err := signers.Remove(d.Data, c.Args, signers.ChangeNumber(cmp.Or(opts.requestTimeMS, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}
-	return cmp.Or(err, reportTemporaryRemoval(ctx, d))
+	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
 }
 
-// reportSigners is for fleet install, which writes the files itself.
-func reportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+// recordInstalledSigners is for fleet install, which writes the files itself.
+func recordInstalledSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	keys, _ := signers.ListReadable(d.Data)
 	acting, record := activityRecordFor(ctx, c, d)
 	for _, key := range keys {
 		record.AddSignerAction(acting, "install", key)
 	}
-	announceSigners(ctx, d)
+	requestSignerReport(ctx, d)
 	return nil
 }
 
-// announceSigners makes the agent report its signers to the plane at once. An agent that does not run reports them
+// requestSignerReport makes the agent report its signers to the plane at once. An agent that does not run reports them
 // when it starts.
-func announceSigners(ctx context.Context, d agentpath.Dirs) {
+func requestSignerReport(ctx context.Context, d agentpath.Dirs) {
 	newMintClient(d.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil)
 }

@@ -22,8 +22,8 @@ import (
 )
 
 type signersSyncOptions struct {
-	exact  bool
-	number int64
+	removeUnlisted bool
+	requestTimeMS  int64
 }
 
 func signersSyncCommand() *command.Command {
@@ -33,8 +33,8 @@ func signersSyncCommand() *command.Command {
 		Summary: "apply a member list from standard input, as fleet team sync does",
 		Hidden:  true,
 		Flags: command.Flags{
-			command.Bool(&opts.exact, "exact", "also remove signers that are not in the member list"),
-			numberFlag(&opts.number),
+			command.Bool(&opts.removeUnlisted, "exact", "also remove signers that are not in the member list"),
+			requestTimeFlag(&opts.requestTimeMS),
 		},
 		Run: opts.run,
 	}
@@ -57,12 +57,12 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	}
 	defer trackSignerChanges(ctx, c, d)()
 
-	number := cmp.Or(signers.ChangeNumber(opts.number), signers.Now)
-	err = signers.WithTeamList(ctx, d.Data, list, number, func(change signers.Change) error {
-		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
+	number := cmp.Or(signers.ChangeNumber(opts.requestTimeMS), signers.LocalChangeNumber)
+	err = signers.AcceptTeamList(ctx, d.Data, list, number, func(change signers.TeamListChange) error {
+		added, removed, err := signers.SyncWithTeamList(d.Data, change.TeamList, opts.removeUnlisted, number)
 		printSignerChanges(c, "added", signersValidFor(agent.OrderAudience(d.Data), added))
 		printSignerChanges(c, "removed", signersValidFor(agent.OrderAudience(d.Data), removed))
-		changed, loginsErr := syncAuthorizedKeys(d.Data, authorizedkeys.Path(account.Home), change.Logins())
+		changed, loginsErr := syncAuthorizedKeys(d.Data, authorizedkeys.Path(account.Home), change.AuthorizedKeysList())
 		if changed {
 			c.Stdout.Printf("updated authorized_keys\n")
 		}
@@ -77,7 +77,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
 
-	return cmp.Or(err, reportTemporaryRemoval(ctx, d))
+	return cmp.Or(err, errIfRemovalTemporary(ctx, d))
 }
 
 // signersValidFor leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
@@ -97,14 +97,14 @@ func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 
 // syncAuthorizedKeys fails if a former key can still log in.
 func syncAuthorizedKeys(data, path string, list signerfile.TeamList) (changed bool, err error) {
-	var result authorizedkeys.Result
+	var result authorizedkeys.SyncResult
 	err = reserve.RetryFreeingSlots(data, func() (err error) {
-		result, err = authorizedkeys.Sync(path, authorizedkeys.ListToSync(data, list))
+		result, err = authorizedkeys.SyncTeamBlock(path, authorizedkeys.AdjustListForSudo(data, list))
 		return err
 	})
 	if err == nil && len(result.RemainingFormerKeys) > 0 {
 		hint := "remove the key from that file, or let fleet do it: fleet team sync --authorized-keys"
-		if authorizedkeys.UsesSudo(data) {
+		if authorizedkeys.IsReachedViaSudo(data) {
 			hint = "remove the key from that file yourself; fleet does not edit it on a machine installed with --sudo"
 		}
 		err = fault.New(fault.Refused, "former_key_logs_in",
@@ -114,8 +114,8 @@ func syncAuthorizedKeys(data, path string, list signerfile.TeamList) (changed bo
 	return result.Changed, err
 }
 
-func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
-	inForce := signers.ReadChain(d.Data)
+func printMemberListChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
+	inForce := signers.ReadTeamChain(d.Data)
 	if inForce == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no member list history")
 	}
@@ -127,9 +127,9 @@ func showChain(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	return nil
 }
 
-// printPin prints nothing if the machine has no chain.
-func printPin(_ context.Context, c *command.Call, d agentpath.Dirs) (err error) {
-	if inForce := signers.ReadChain(d.Data); inForce != nil {
+// printMemberListPin prints nothing if the machine has no chain.
+func printMemberListPin(_ context.Context, c *command.Call, d agentpath.Dirs) (err error) {
+	if inForce := signers.ReadTeamChain(d.Data); inForce != nil {
 		_, err = c.Stdout.Println(string(inForce.Head.Digest))
 	}
 	return err

@@ -35,21 +35,23 @@ const (
 func stopCommand(version string) *command.Command {
 	return &command.Command{Name: "stop", Summary: "stop the agent until `agentd start`", Flags: command.JSONFlags(false),
 		Help: "The agent stays stopped after a reboot, login, install or update. Running sessions continue.",
-		Run:  inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error { return stop(ctx, c, d, version) })}
+		Run: withDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+			return stopAgent(ctx, c, d, version)
+		})}
 }
 
-// stop creates the latch and then tells the running agent, which reports the stop
+// stopAgent creates the latch and then tells the running agent, which reports the stop
 // to the plane and exits.
-func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
+func stopAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
-	if err := stopfile.Stop(d).Set(); err != nil {
+	if err := stopfile.StopLatch(d).Set(); err != nil {
 		return err
 	}
 
 	acting, record := activityRecordFor(ctx, c, d)
-	record.AddAgentAction(acting, "stop")
+	record.AddAgentStartOrStop(acting, "stop")
 	var s wire.AgentStatus
 	err := newMintClient(d.Runtime).call(ctx, "POST", wire.PathStop, wire.StopRequest{Reason: wire.ReasonPerson}, &s)
 	if err != nil && !errors.Is(err, errNotRunning) {
@@ -58,16 +60,16 @@ func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string
 
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
-	rec, _ := installation.ReadService(d.Data)
-	if (rec == nil || !rec.StayWhenStopped) && !stopfile.Stop(d).Temporary() && !awaitExit(ctx, d.Data, exitTimeout) {
+	rec, _ := installation.ReadServiceRecord(d.Data)
+	if (rec == nil || !rec.StayWhenStopped) && !stopfile.StopLatch(d).Temporary() && !awaitAgentExit(ctx, d.Data, exitTimeout) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 
-	return status(ctx, c, d, version)
+	return showStatus(ctx, c, d, version)
 }
 
-// awaitExit waits until no agentd uses the data directory.
-func awaitExit(ctx context.Context, data string, limit time.Duration) bool {
+// awaitAgentExit waits until no agentd uses the data directory.
+func awaitAgentExit(ctx context.Context, data string, limit time.Duration) bool {
 	for deadline := time.Now().Add(limit); ; {
 		if !isDataDirLocked(data) {
 			return true
@@ -94,47 +96,47 @@ func isDataDirLocked(data string) bool {
 }
 
 type startOptions struct {
-	unlessStopped bool
-	adopt         bool
+	unlessStopped      bool
+	adoptFromOtherHost bool
 }
 
 func startCommand(version string) *command.Command {
 	var opts startOptions
 	return &command.Command{Name: "start", Summary: "start the agent",
 		Flags: append(command.JSONFlags(false), command.Bool(&opts.unlessStopped, "unless-stopped", "do not start the agent if a user stopped it"),
-			command.Bool(&opts.adopt, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
+			command.Bool(&opts.adoptFromOtherHost, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
 		Run: func(ctx context.Context, c *command.Call) error {
-			in := inDirs
-			if opts.adopt {
-				in = inInstallation
+			in := withDirs
+			if opts.adoptFromOtherHost {
+				in = withExistingInstallation
 			}
 			return in(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-				return start(ctx, c, d, opts, version)
+				return startAgent(ctx, c, d, opts, version)
 			})(ctx, c)
 		}}
 }
 
-// start removes the latch, unless --unless-stopped is given, and starts the service
+// startAgent removes the latch, unless --unless-stopped is given, and starts the service
 // if it is not running.
-func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOptions, version string) error {
+func startAgent(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOptions, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
 
-	err := requireThisHost(d.Data, opts.adopt)
+	err := requireOrAdoptHost(d.Data, opts.adoptFromOtherHost)
 	if err != nil {
 		return err
 	}
 
 	mint := newMintClient(d.Runtime)
-	wasStopped := stopfile.Stop(d).IsSet()
+	wasStopped := stopfile.StopLatch(d).IsSet()
 	if opts.unlessStopped {
 		if wasStopped {
 			return errStopped()
 		}
 		err = mint.call(ctx, "GET", wire.PathStatus, nil, nil)
 	} else {
-		if err := stopfile.Stop(d).Clear(); err != nil {
+		if err := stopfile.StopLatch(d).Clear(); err != nil {
 			return err
 		}
 		err = mint.call(ctx, "POST", wire.PathStart, nil, nil)
@@ -143,7 +145,7 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 		err := startService(ctx, d, wasStopped)
 		if err != nil && wasStopped && !isDataDirLocked(d.Data) {
 			// Without the latch, the agent would start at the next boot, although this command has failed.
-			return cmp.Or(stopfile.Stop(d).Set(), err)
+			return cmp.Or(stopfile.StopLatch(d).Set(), err)
 		}
 		if err != nil {
 			return err
@@ -157,26 +159,26 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 
 	if wasStopped {
 		acting, record := activityRecordFor(ctx, c, d)
-		record.AddAgentAction(acting, "start")
+		record.AddAgentStartOrStop(acting, "start")
 	}
 
-	return status(ctx, c, d, version)
+	return showStatus(ctx, c, d, version)
 }
 
 func errStopped() error {
 	return fault.New(fault.Refused, "stopped", "the agent was stopped by a user").WithHint("run agentd start on the machine, or fleet start on a workstation")
 }
 
-// repairHint returns the hint for a service that does not start the agent.
-func repairHint(d agentpath.Dirs) string {
+// serviceRepairHint returns the hint for a service that does not start the agent.
+func serviceRepairHint(d agentpath.Dirs) string {
 	return cmp.Or(servicestate.Read(d.Data).OverwriteHint(os.ReadFile),
 		"to repair the service, run a bundle from fleet artifact bundle on the machine, or run: fleet update MACHINE")
 }
 
-// serviceStartCommand returns the command that starts the service, or nil if it is unknown. If the service record has
+// serviceStartArgv returns the command that starts the service, or nil if it is unknown. If the service record has
 // none, it asks the service manager's plugin. Only fleet's own plugins are on the machine.
-func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
-	rec, err := installation.ReadService(d.Data)
+func serviceStartArgv(ctx context.Context, d agentpath.Dirs) []string {
+	rec, err := installation.ReadServiceRecord(d.Data)
 	if err != nil {
 		return nil
 	}
@@ -208,7 +210,7 @@ func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 
 // startService runs the service's start command.
 func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error {
-	argv := serviceStartCommand(ctx, d)
+	argv := serviceStartArgv(ctx, d)
 	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, agentpath.LatchFile))
 	if len(argv) == 0 {
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
@@ -229,7 +231,7 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 	}
 
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		hint := repairHint(d)
+		hint := serviceRepairHint(d)
 		usesSudo := len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n"
 		switch {
 		case usesSudo && exec.CommandContext(ctx, "sudo", "-n", "true").Run() != nil && ctx.Err() == nil:
@@ -250,7 +252,7 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 func awaitAgentResponse(ctx context.Context, d agentpath.Dirs, mint *agentClient) error {
 	again := time.After(startRetryDelay)
 	for deadline := time.Now().Add(startTimeout); ; {
-		if stopfile.Stop(d).IsSet() {
+		if stopfile.StopLatch(d).IsSet() {
 			return errStopped()
 		}
 
@@ -259,7 +261,7 @@ func awaitAgentResponse(ctx context.Context, d agentpath.Dirs, mint *agentClient
 			return nil
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint("%s", repairHint(d))
+			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint("%s", serviceRepairHint(d))
 		}
 
 		select {

@@ -42,21 +42,21 @@ const (
 	trialPollInterval = 200 * time.Millisecond
 )
 
-type overseeOptions struct {
-	artifact string
-	timeout  time.Duration
-	agentPID int
+type updateMonitorOptions struct {
+	trialArtifactID string
+	timeout         time.Duration
+	agentPID        int
 }
 
-func overseeCommand() *command.Command {
-	var opts overseeOptions
-	return &command.Command{Name: "oversee", ArgsUsage: "ARTIFACT", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.artifact}, Hidden: true,
+func updateMonitorCommand() *command.Command {
+	var opts updateMonitorOptions
+	return &command.Command{Name: "oversee", ArgsUsage: "ARTIFACT", MinArgs: 1, MaxArgs: 1, Positional: []*string{&opts.trialArtifactID}, Hidden: true,
 		Summary: "wait for a new version to check in, and roll back if it does not",
 		Flags: command.Flags{command.Duration(&opts.timeout, "within", trialTimeout, "how `LONG` to wait"),
 			command.Int(&opts.agentPID, "process", 0, "process `ID` of the agent, which is the parent of this process")},
-		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
+		Run: withDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
-			o := &updateMonitor{dirs: d, artifact: opts.artifact, log: log, mintClient: newMintClient(d.Runtime), agentPID: opts.agentPID}
+			o := &updateMonitor{dirs: d, trialArtifactID: opts.trialArtifactID, log: log, mintClient: newMintClient(d.Runtime), agentPID: opts.agentPID}
 			o.mintClient.http.Timeout = trialExitTimeout
 			return o.run(ctx, opts.timeout)
 		})}
@@ -64,12 +64,12 @@ func overseeCommand() *command.Command {
 
 // startUpdateMonitor starts the process that monitors the new version after an update, and returns its PID. If that
 // process cannot start, the update continues, and monitoring is left to the program that requested the update.
-func startUpdateMonitor(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
-	if t.Artifact == "" {
+func startUpdateMonitor(d agentpath.Dirs, t agent.UpdateTrial, log hclog.Logger) []int {
+	if t.ArtifactID == "" {
 		return nil
 	}
-	if t.Timeout == 0 {
-		t.Timeout = trialTimeout
+	if t.CheckInTimeout == 0 {
+		t.CheckInTimeout = trialTimeout
 	}
 
 	self, err := os.Executable()
@@ -78,7 +78,7 @@ func startUpdateMonitor(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int
 		return nil
 	}
 
-	cmd := exec.Command(self, "oversee", t.Artifact, "--within", t.Timeout.String(),
+	cmd := exec.Command(self, "oversee", t.ArtifactID, "--within", t.CheckInTimeout.String(),
 		"--process", strconv.Itoa(os.Getpid()), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -92,11 +92,11 @@ func startUpdateMonitor(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int
 // updateMonitor monitors the new version after an update and rolls back if it fails. It runs as a separate
 // process, from the old version's executable.
 type updateMonitor struct {
-	dirs       agentpath.Dirs
-	artifact   string
-	log        hclog.Logger
-	mintClient *agentClient
-	agentPID   int
+	dirs            agentpath.Dirs
+	trialArtifactID string
+	log             hclog.Logger
+	mintClient      *agentClient
+	agentPID        int
 }
 
 func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
@@ -110,14 +110,14 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 		var st wire.AgentStatus
 		switch err := o.mintClient.call(trial, "GET", wire.PathStatus, nil, &st); {
 		case err != nil && o.agentExited():
-			o.log.Warn("the new version exited during its trial", "left", o.artifact[:12])
+			o.log.Warn("the new version exited during its trial", "left", o.trialArtifactID[:12])
 			return nil // the next start runs the version that `current` names
 		case err != nil: // the agent does not answer yet
-		case st.Artifact == o.artifact && st.LastCheck != nil && st.LastCheck.OK:
-			o.log.Info("the new version has checked in", "artifact", o.artifact[:12])
-			return commitVersion(o.dirs.Data, o.artifact)
-		case st.Artifact != o.artifact:
-			o.log.Warn("the new version exited, and another version is running", "left", o.artifact[:12], "runs", st.Version)
+		case st.Artifact == o.trialArtifactID && st.LastCheck != nil && st.LastCheck.OK:
+			o.log.Info("the new version has checked in", "artifact", o.trialArtifactID[:12])
+			return commitVersion(o.dirs.Data, o.trialArtifactID)
+		case st.Artifact != o.trialArtifactID:
+			o.log.Warn("the new version exited, and another version is running", "left", o.trialArtifactID[:12], "runs", st.Version)
 			return nil
 		}
 
@@ -125,7 +125,7 @@ func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-trial.Done():
-			o.log.Warn("the new version has not checked in; returning to the old one", "left", o.artifact[:12])
+			o.log.Warn("the new version has not checked in; returning to the old one", "left", o.trialArtifactID[:12])
 			return o.rollBack(ctx)
 		case <-tick.C:
 		}
@@ -141,7 +141,7 @@ func (o *updateMonitor) rollBack(ctx context.Context) error {
 	o.mintClient.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
-		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.artifact {
+		if o.mintClient.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.trialArtifactID {
 			return nil
 		}
 		select {

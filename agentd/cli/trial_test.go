@@ -45,7 +45,7 @@ func TestVersionBecomesCurrentOnlyAfterCheckIn(t *testing.T) { // R4
 			}
 
 			a := &agentOnTrial{wire.AgentStatus{Artifact: next, LastCheck: c.last}}
-			o := &updateMonitor{dirs: dirs, artifact: next, log: hclog.NewNullLogger(), mintClient: &agentClient{http: &http.Client{Transport: a}}}
+			o := &updateMonitor{dirs: dirs, trialArtifactID: next, log: hclog.NewNullLogger(), mintClient: &agentClient{http: &http.Client{Transport: a}}}
 			if err := o.run(t.Context(), trialTimeout); err != nil {
 				t.Fatal(err)
 			}

@@ -40,13 +40,13 @@ import (
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
 // two parts would otherwise leave the machine unreachable.
 
-// reportTimeout is how long `agentd finish-uninstall` waits until the plane has the result of the uninstall
+// orderReportTimeout is how long `agentd finish-uninstall` waits until the plane has the result of the uninstall
 // order.
-const reportTimeout = 5 * time.Minute
+const orderReportTimeout = 5 * time.Minute
 
 type uninstallOptions struct {
-	acceptLostWork bool
-	undrain        bool // only finish-uninstall has this flag
+	acceptLostWork   bool
+	undrainOnFailure bool // only finish-uninstall has this flag
 }
 
 func (opts *uninstallOptions) lostWorkFlag() command.Flag {
@@ -69,30 +69,30 @@ A machine cannot delete its own record at the plane. Run fleet delete afterwards
 
 The command can run as an order. In that case, the agent reports the order's result
 before it is removed.`,
-		Flags: append(command.JSONFlags(false), opts.lostWorkFlag()), Run: inInstallation(opts.uninstall)}
+		Flags: append(command.JSONFlags(false), opts.lostWorkFlag()), Run: withExistingInstallation(opts.uninstall)}
 }
 
 func finishUninstallCommand() *command.Command {
 	var opts uninstallOptions
 	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "finish an uninstall that an order started, once the plane has the order's result",
-		Flags: command.Flags{opts.lostWorkFlag(), command.Bool(&opts.undrain, "undrain", "accept new sessions again if the uninstall fails")},
-		Run:   inInstallation(opts.finishUninstall)}
+		Flags: command.Flags{opts.lostWorkFlag(), command.Bool(&opts.undrainOnFailure, "undrain", "accept new sessions again if the uninstall fails")},
+		Run:   withExistingInstallation(opts.finishUninstall)}
 }
 
 func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	machine := credential.Open(credential.Dir(d.Data)).Machine()
+	machine := credential.Open(credential.Dir(d.Data)).MachineID()
 	action, words := "uninstall", "uninstalled"
 	asOrder := isOrderUnreported(d, c.Getenv(sessionEnv))
 	if asOrder {
 		action, words = "check-uninstall", "the agent will be uninstalled when this order finishes"
-		if err := removeLeftovers(d); err != nil { // later, nobody would hear that the removal has failed
+		if err := removeOrderLeftovers(d); err != nil { // later, nobody would hear that the removal has failed
 			return err
 		}
 	}
 
 	doc, err := runMaintenance(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
-		err = opts.uninstallLater(ctx, d)
+		err = opts.drainAndSpawnUninstall(ctx, d)
 	}
 
 	return c.PrintResult(doc, err, func() error {
@@ -106,14 +106,14 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	})
 }
 
-// uninstallLater drains the machine and starts `agentd finish-uninstall` as a separate process.
-func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Dirs) error {
+// drainAndSpawnUninstall drains the machine and starts `agentd finish-uninstall` as a separate process.
+func (opts *uninstallOptions) drainAndSpawnUninstall(ctx context.Context, d agentpath.Dirs) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("cannot find this program: %w", err)
 	}
 
-	drain := stopfile.Drain(d)
+	drain := stopfile.DrainLatch(d)
 	ownDrain := !drain.IsSet() // do not touch a drain that a person started
 	if ownDrain {
 		if err := postToAgent(ctx, d.Runtime, wire.PathDrain); err != nil {
@@ -132,7 +132,7 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 }
 
 func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	wait, cancel := context.WithTimeout(ctx, reportTimeout)
+	wait, cancel := context.WithTimeout(ctx, orderReportTimeout)
 	defer cancel()
 
 	for wait.Err() == nil && isOrderUnreported(d, c.Getenv(sessionEnv)) {
@@ -149,7 +149,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.NewWriter(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
-	if opts.undrain {
+	if opts.undrainOnFailure {
 		err = errors.Join(err, postToAgent(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}
 
@@ -163,8 +163,8 @@ func isOrderUnreported(d agentpath.Dirs, session string) bool {
 	if err != nil {
 		return false
 	}
-	for _, e := range j.OpenOrders() {
-		if e.Session == session {
+	for _, e := range j.RunningOrUnconfirmed() {
+		if e.SessionID == session {
 			return true
 		}
 	}

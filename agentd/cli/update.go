@@ -19,12 +19,12 @@ import (
 )
 
 type updateOptions struct {
-	signedBy    string
-	noDowngrade bool
-	now         bool
-	overwrite   bool
-	stayUp      time.Duration
-	losses      artifact.AllowedLosses
+	trustedKey            string
+	noDowngrade           bool
+	skipSessionWait       bool
+	overwriteServiceFiles bool
+	requiredUptime        time.Duration
+	allowedPluginLosses   artifact.AllowedLosses
 }
 
 func updateCommand() *command.Command {
@@ -42,24 +42,24 @@ While sessions are running, the update is deferred (exit code 8). The command ca
 order; its own session does not count. With --now, no session defers the update, and the command
 waits up to 30 minutes for other orders and workspace scripts.`,
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
-			command.Bool(&opts.now, "now", "do not wait for sessions; they keep running"),
+			command.String(&opts.trustedKey, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
+			command.Bool(&opts.skipSessionWait, "now", "do not wait for sessions; they keep running"),
 			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
-			command.Strings(&opts.losses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
-			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
-			command.Bool(&opts.overwrite, "overwrite-service-files", "replace edited service files, and keep a backup"),
-			command.Duration(&opts.stayUp, "stay-up", 0, "roll back unless the new version keeps running for `D`")),
-		Run: inInstallation(opts.run)}
+			command.Strings(&opts.allowedPluginLosses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
+			command.Strings(&opts.allowedPluginLosses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
+			command.Bool(&opts.overwriteServiceFiles, "overwrite-service-files", "replace edited service files, and keep a backup"),
+			command.Duration(&opts.requiredUptime, "stay-up", 0, "roll back unless the new version keeps running for `D`")),
+		Run: withExistingInstallation(opts.run)}
 }
 
 func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	if err := opts.losses.Check(); err != nil {
+	if err := opts.allowedPluginLosses.Check(); err != nil {
 		return err
 	}
-	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
-		"--overwrite-service-files="+strconv.FormatBool(opts.overwrite),
-		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
-	if opts.now {
+	args := append(opts.allowedPluginLosses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.ArtifactSignersFile),
+		"--overwrite-service-files="+strconv.FormatBool(opts.overwriteServiceFiles),
+		"--signed-by", opts.trustedKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
+	if opts.skipSessionWait {
 		args = slices.Insert(args, 0, "--now")
 	}
 
@@ -74,13 +74,13 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	})
 }
 
-func (e *enrollment) currentContents() artifact.Contents {
+func (e *enrollment) installedContents() artifact.Contents {
 	return artifact.ReadContents(filepath.Join(e.dirs.Data, agentpath.CurrentLink))
 }
 
-// isNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
-func (e *enrollment) isNewer(b *enroll.Bundle) bool {
-	has, offered := e.currentContents(), artifact.ReadContents(b.Dir)
+// isBundleNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
+func (e *enrollment) isBundleNewer(b *enroll.Bundle) bool {
+	has, offered := e.installedContents(), artifact.ReadContents(b.Dir)
 	if has.Version != offered.Version {
 		return artifact.Newer(offered.Version, has.Version)
 	}
@@ -89,12 +89,12 @@ func (e *enrollment) isNewer(b *enroll.Bundle) bool {
 
 // updateIfOlder updates the installed agent if its service is registered and bundle b is newer.
 func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error {
-	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !e.isNewer(b) {
+	if rec, _ := installation.ReadServiceRecord(e.dirs.Data); rec == nil || !e.isBundleNewer(b) {
 		return nil
 	}
-	err := e.update(ctx, b)
-	if fault.CodeOf(err) == "stopped" && !stopfile.Stop(e.dirs).IsSet() {
-		return nil // the service is disabled: startService enables it, and resolveVersion then updates it
+	err := e.updateToBundle(ctx, b)
+	if fault.CodeOf(err) == "stopped" && !stopfile.StopLatch(e.dirs).IsSet() {
+		return nil // the service is disabled: startService enables it, and reconcileRunningVersion then updates it
 	}
 	return err
 }
@@ -106,57 +106,57 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 // A person has signed a version with plugins, and a colleague's bundle lacks that key. Bundle.Install would replace such a
 // version as untrusted, so here it only needs to be unaltered (R4).
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
-	has := e.currentContents()
+	has := e.installedContents()
 	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedLosses{})
 	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version()))
 	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
-		return b.Store(e.dirs.Data)
+		return b.CopyToVersionDir(e.dirs.Data)
 	}
 	if loss != nil {
 		return loss
 	}
 
-	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.IsCurrentIntact(e.dirs.Data) {
-		return b.Store(e.dirs.Data)
+	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.IsCurrentSignedAndIntact(e.dirs.Data) {
+		return b.CopyToVersionDir(e.dirs.Data)
 	}
 
-	return b.Install(e.dirs.Data, e.artifactKeys)
+	return b.Install(e.dirs.Data, e.artifactSigners)
 }
 
-// resolveVersion handles a running agent whose version differs from b's. It either updates the agent or explains
+// reconcileRunningVersion handles a running agent whose version differs from b's. It either updates the agent or explains
 // why the agent keeps its version.
-func (e *enrollment) resolveVersion(ctx context.Context, b *enroll.Bundle) error {
+func (e *enrollment) reconcileRunningVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
 	if err := newMintClient(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
 		return err
 	}
 
-	if st.Artifact == b.ID {
+	if st.Artifact == b.ArtifactID {
 		if servicestate.Read(e.dirs.Data).Outdated == nil {
 			return nil
 		}
-		return e.update(ctx, b) // applies the service files
+		return e.updateToBundle(ctx, b) // applies the service files
 	}
 
 	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
 	// Bundle.Install switches the symlink when it finds that the running version was altered or is no longer trusted.
-	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
-		return e.update(ctx, b)
+	if e.isBundleNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ArtifactID)) {
+		return e.updateToBundle(ctx, b)
 	}
 
 	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
-		e.currentContents(), artifact.ReadContents(b.Dir))
+		e.installedContents(), artifact.ReadContents(b.Dir))
 	return nil
 }
 
-// update switches the agent to the version in b, in the same way as `agentd update`.
-func (e *enrollment) update(ctx context.Context, b *enroll.Bundle) error {
-	if err := b.Store(e.dirs.Data); err != nil {
+// updateToBundle switches the agent to the version in b, in the same way as `agentd update`.
+func (e *enrollment) updateToBundle(ctx context.Context, b *enroll.Bundle) error {
+	if err := b.CopyToVersionDir(e.dirs.Data); err != nil {
 		return err
 	}
 
-	dir := artifact.VersionDir(e.dirs.Data, b.ID)
+	dir := artifact.VersionDir(e.dirs.Data, b.ArtifactID)
 	switchVersion := func() error {
 		_, err := runMaintenanceFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSignersPath(), "switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
@@ -167,14 +167,14 @@ func (e *enrollment) update(ctx context.Context, b *enroll.Bundle) error {
 		return err
 	}
 
-	e.doc.UpdatedTo = b.Version()
+	e.resultDoc.UpdatedToVersion = b.Version()
 	return nil
 }
 
 // switchServiceManager moves an installed agent to the service manager that --service-manager names.
 func (e *enrollment) switchServiceManager(ctx context.Context) error {
 	want := e.opts.serviceManager
-	if want == "" || want == "auto" || want == e.doc.Manager {
+	if want == "" || want == "auto" || want == e.resultDoc.ServiceManager {
 		return nil
 	}
 
@@ -187,6 +187,6 @@ func (e *enrollment) switchServiceManager(ctx context.Context) error {
 		return err
 	}
 
-	e.doc.Manager = want
+	e.resultDoc.ServiceManager = want
 	return nil
 }

@@ -58,9 +58,9 @@ const (
 
 // Reading holds the times of all clocks at one moment.
 type Reading struct {
-	Wall time.Time     // the wall clock, without the monotonic part of a time.Time
-	Mono time.Duration // the time since an arbitrary point; stops during sleep
-	Boot time.Duration // the time since boot, including sleep; 0 if there is no such clock
+	Wall      time.Time     // the wall clock, without the monotonic part of a time.Time
+	Mono      time.Duration // the time since an arbitrary point; stops during sleep
+	SinceBoot time.Duration // the time since boot, including sleep; 0 if there is no such clock
 }
 
 // Source reads a machine's clocks.
@@ -94,7 +94,7 @@ type Watcher struct {
 // New returns a Watcher and takes the initial reading, which the first call to Poll compares against.
 func New(src Source) *Watcher {
 	w := &Watcher{src: src, last: src.Read()}
-	if b := w.last.Boot; b > 0 && b < recentBootWindow {
+	if b := w.last.SinceBoot; b > 0 && b < recentBootWindow {
 		w.awaitsSync, w.syncWaitStart = true, w.last.Mono
 	}
 	return w
@@ -107,8 +107,8 @@ func (w *Watcher) Now() time.Time { return w.src.Read().Wall }
 // time since boot, the result includes sleep and does not change when the wall clock is set.
 func (w *Watcher) Elapsed() time.Duration {
 	r := w.src.Read()
-	if r.Boot > 0 {
-		return r.Boot
+	if r.SinceBoot > 0 {
+		return r.SinceBoot
 	}
 	return time.Duration(r.Wall.UnixNano())
 }
@@ -133,8 +133,8 @@ func (w *Watcher) Poll() Change {
 	w.last = is
 	ran := is.Mono - was.Mono
 	c := Change{Stepped: is.Wall.Sub(was.Wall) - ran}
-	if is.Boot > 0 {
-		c.Slept = is.Boot - was.Boot - ran
+	if is.SinceBoot > 0 {
+		c.Slept = is.SinceBoot - was.SinceBoot - ran
 		c.Stepped -= c.Slept
 	}
 
@@ -145,16 +145,16 @@ func (w *Watcher) Poll() Change {
 	return c
 }
 
-// HasSlept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
-func (w *Watcher) HasSlept() bool {
+// PollForSleep reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
+func (w *Watcher) PollForSleep() bool {
 	c := w.Poll()
-	return c.Slept > minDivergence || (c.Stepped > minDivergence && w.src.Read().Boot == 0)
+	return c.Slept > minDivergence || (c.Stepped > minDivergence && w.src.Read().SinceBoot == 0)
 }
 
-// SyncDelay returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
-// time and call SyncDelay again. The total wait never exceeds `most`. Callers pass MaxSyncWait, or a shorter time in a
+// NextSyncWait returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
+// time and call NextSyncWait again. The total wait never exceeds `most`. Callers pass MaxSyncWait, or a shorter time in a
 // test lab.
-func (w *Watcher) SyncDelay(most time.Duration) time.Duration {
+func (w *Watcher) NextSyncWait(most time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.awaitsSync {

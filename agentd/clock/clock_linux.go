@@ -14,7 +14,7 @@ func SystemSource() Source {
 	return Source{
 		Read: func() Reading {
 			now := time.Now()
-			return Reading{Wall: now.Round(0), Mono: now.Sub(began), Boot: sinceBoot()}
+			return Reading{Wall: now.Round(0), Mono: now.Sub(began), SinceBoot: sinceBoot()}
 		},
 		Synced: isSynced,
 	}
@@ -44,12 +44,12 @@ func isSynced() bool {
 	return isDisciplined(&tx)
 }
 
-// unknownError is the Maxerror that the kernel reports for an unsynchronized clock, in microseconds.
-const unknownError = 16_000_000
+// unsyncedMaxError is the Maxerror that the kernel reports for an unsynchronized clock, in microseconds.
+const unsyncedMaxError = 16_000_000
 
 // isDisciplined reports whether a time service has synchronized the clock. Testing STA_UNSYNC is not enough:
 // unless its rtcsync option is on, chrony leaves that flag set and only lowers the maximum error (see
 // set_sync_status in chrony's sys_timex.c).
 func isDisciplined(tx *syscall.Timex) bool {
-	return tx.Status&staUnsync == 0 || tx.Maxerror < unknownError
+	return tx.Status&staUnsync == 0 || tx.Maxerror < unsyncedMaxError
 }

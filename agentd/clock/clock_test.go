@@ -19,20 +19,20 @@ func (h *hands) source() Source {
 
 // run lets time pass while the machine is awake.
 func (h *hands) run(d time.Duration) {
-	h.r.Wall, h.r.Mono, h.r.Boot = h.r.Wall.Add(d), h.r.Mono+d, h.r.Boot+d
+	h.r.Wall, h.r.Mono, h.r.SinceBoot = h.r.Wall.Add(d), h.r.Mono+d, h.r.SinceBoot+d
 }
 
 // sleep suspends the machine for d. The kernel then no longer reports a
 // synchronized clock.
 func (h *hands) sleep(d time.Duration) {
-	h.r.Wall, h.r.Boot, h.synced = h.r.Wall.Add(d), h.r.Boot+d, false
+	h.r.Wall, h.r.SinceBoot, h.synced = h.r.Wall.Add(d), h.r.SinceBoot+d, false
 }
 
 // set changes the wall clock by the given time.
 func (h *hands) set(by time.Duration) { h.r.Wall, h.synced = h.r.Wall.Add(by), false }
 
 func syncedClocks() *hands {
-	return &hands{r: Reading{Wall: time.Unix(1e9, 0), Mono: time.Hour, Boot: 2 * time.Hour}, synced: true}
+	return &hands{r: Reading{Wall: time.Unix(1e9, 0), Mono: time.Hour, SinceBoot: 2 * time.Hour}, synced: true}
 }
 
 func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
@@ -63,7 +63,7 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 	h := syncedClocks()
 	w := New(h.source())
 	h.set(9 * time.Second)
-	if c := w.Poll(); c.IsSignificant() || w.SyncDelay(MaxSyncWait) != 0 {
+	if c := w.Poll(); c.IsSignificant() || w.NextSyncWait(MaxSyncWait) != 0 {
 		t.Errorf("small clock step: got %+v, want it to be ignored", c)
 	}
 }
@@ -71,18 +71,18 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 func TestBootWaitsForClockAndRestartDoesNot(t *testing.T) { // R27
 	h := syncedClocks()
 	h.synced = false
-	if d := New(h.source()).SyncDelay(MaxSyncWait); d != 0 {
+	if d := New(h.source()).NextSyncWait(MaxSyncWait); d != 0 {
 		t.Errorf("a restart waits %v", d)
 	}
 
-	h.r.Boot = 15 * time.Second
+	h.r.SinceBoot = 15 * time.Second
 	w := New(h.source())
-	if d := w.SyncDelay(MaxSyncWait); d <= 0 || d > syncPollInterval {
+	if d := w.NextSyncWait(MaxSyncWait); d <= 0 || d > syncPollInterval {
 		t.Errorf("a boot waits %v", d)
 	}
 
 	h.synced = true
-	if d := w.SyncDelay(MaxSyncWait); d != 0 {
+	if d := w.NextSyncWait(MaxSyncWait); d != 0 {
 		t.Errorf("a clock that is right is waited for, %v", d)
 	}
 }
@@ -93,7 +93,7 @@ func TestWaitNeverExceedsMaxSyncWait(t *testing.T) { // R27
 		h := syncedClocks()
 		h.synced = false
 		if rapid.Bool().Draw(t, "boot") {
-			h.r.Boot = time.Second
+			h.r.SinceBoot = time.Second
 		}
 
 		w := New(h.source())
@@ -107,7 +107,7 @@ func TestWaitNeverExceedsMaxSyncWait(t *testing.T) { // R27
 			}
 
 			c := w.Poll()
-			d := w.SyncDelay(MaxSyncWait)
+			d := w.NextSyncWait(MaxSyncWait)
 			if d < 0 || d > syncPollInterval {
 				t.Fatalf("asked to wait %v", d)
 			}
@@ -145,7 +145,7 @@ func TestMachineClocksAdvance(t *testing.T) {
 	src := SystemSource()
 	a := src.Read()
 	b := src.Read()
-	if b.Mono < a.Mono || b.Boot < a.Boot || b.Wall.Before(a.Wall.Add(-time.Hour)) {
+	if b.Mono < a.Mono || b.SinceBoot < a.SinceBoot || b.Wall.Before(a.Wall.Add(-time.Hour)) {
 		t.Errorf("%+v then %+v", a, b)
 	}
 	src.Synced() // the result depends on the host, but the call must work without privileges

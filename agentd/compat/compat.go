@@ -7,22 +7,22 @@ package compat
 
 import "time"
 
-// Job is a session that has been told to end.
-type Job struct {
+// StoppingSession is a session that has been told to end.
+type StoppingSession struct {
 	// Signal sends a signal by its name. It returns false if it should be tried again.
 	Signal func(name string) (done bool)
-	// StillRuns waits for a moment, and reports whether the job may be running.
-	StillRuns func() bool
+	// PollRunning waits for a moment, and reports whether the job may be running.
+	PollRunning func() bool
 }
 
-// FinishStop continues a job that may be stopped, and kills it if it still runs at the deadline. It returns when the job
+// ContinueThenKill continues a job that may be stopped, and kills it if it still runs at the deadline. It returns when the job
 // has ended. Later session hosts do both by themselves, and the repetition is harmless.
 //
 // It serves the session hosts of d764ad5 and 1edeeb83.
-func FinishStop(job Job, deadline time.Time) {
+func ContinueThenKill(job StoppingSession, deadline time.Time) {
 	job.Signal("CONT")
 	killed := false
-	for job.StillRuns() {
+	for job.PollRunning() {
 		if !killed && time.Now().After(deadline) {
 			killed = job.Signal("KILL")
 		}
@@ -38,8 +38,8 @@ type HoldsIgnoredCache struct{ expiresAt time.Time }
 // holdsIgnoredLifetime is how long a plane is taken not to have been updated.
 const holdsIgnoredLifetime = time.Hour
 
-// RecordOffer notes wire.OrderOffer.SupportsBatches of the plane's latest answer.
-func (p *HoldsIgnoredCache) RecordOffer(batches bool) {
+// RecordBatchSupport notes wire.OrderOffer.SupportsBatches of the plane's latest answer.
+func (p *HoldsIgnoredCache) RecordBatchSupport(batches bool) {
 	p.expiresAt = time.Time{}
 	if !batches {
 		p.expiresAt = time.Now().Add(holdsIgnoredLifetime)

@@ -16,7 +16,7 @@ import (
 // `moved` reports whether the machine must now present a different credential.
 func (s *Store) AdvanceRotation(ctx context.Context, r Rotator, request *time.Time) (moved bool, err error) {
 	s.mu.Lock()
-	acc := s.accepted
+	acc := s.lastAccepted
 	s.mu.Unlock()
 	if acc == nil {
 		return false, nil
@@ -27,14 +27,14 @@ func (s *Store) AdvanceRotation(ctx context.Context, r Rotator, request *time.Ti
 	return s.rotateFrom(ctx, r, acc, request)
 }
 
-// AdvanceAfterRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
+// RotateAfterRenewal is like AdvanceRotation, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
 // even if that generation was created for the same request, because only an unused token can end mutual TLS.
-func (s *Store) AdvanceAfterRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
+func (s *Store) RotateAfterRenewal(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	var acc *Credential
-	if presented := s.loaded[s.slotToPresent]; presented != nil && presented.Generation == generation {
+	if presented := s.credentialBySlot[s.slotToPresent]; presented != nil && presented.Generation == generation {
 		acc = presented
-		s.accepted = acc
+		s.lastAccepted = acc
 	}
 	s.mu.Unlock()
 	if acc == nil {
@@ -52,9 +52,9 @@ func (s *Store) rotateFrom(ctx context.Context, r Rotator, acc *Credential, requ
 
 	// An install may replace the files while this request is in flight, so check afterwards that the store still
 	// holds `target`.
-	err = r.Rotate(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
-	var b Behind
-	if err != nil && !(errors.As(err, &b) && b.Behind()) {
+	err = r.RegisterNextSecret(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
+	var b BehindError
+	if err != nil && !(errors.As(err, &b) && b.IsCredentialBehind()) {
 		return false, err
 	}
 
@@ -62,9 +62,9 @@ func (s *Store) rotateFrom(ctx context.Context, r Rotator, acc *Credential, requ
 	defer s.mu.Unlock()
 
 	for i := range numSlots {
-		if s.loaded[i].equal(target) {
+		if s.credentialBySlot[i].equal(target) {
 			s.slotToPresent = i
-			s.accepted = nil // nothing more to do until the plane accepts the next check-in
+			s.lastAccepted = nil // nothing more to do until the plane accepts the next check-in
 			return true, nil
 		}
 	}
@@ -72,8 +72,8 @@ func (s *Store) rotateFrom(ctx context.Context, r Rotator, acc *Credential, requ
 	return false, nil
 }
 
-// TakeRestoredFlag reports whether the accepted credential was written back from memory since the last call.
-func (s *Store) TakeRestoredFlag() bool { return s.restoredFromMemory.Swap(false) }
+// TakeRestoredFromMemory reports whether the accepted credential was written back from memory since the last call.
+func (s *Store) TakeRestoredFromMemory() bool { return s.restoredFromMemory.Swap(false) }
 
 // prepareRotation does the disk work of AdvanceRotation. It returns the credential to rotate to.
 func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Credential, err error) {
@@ -91,8 +91,8 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 	// generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
-	loaded, damaged, record, blocked := s.loaded, s.damageBySlot, s.record, s.diskErr
-	stale := s.accepted == nil
+	loaded, damaged, record, blocked := s.credentialBySlot, s.damageBySlot, s.acceptance, s.diskErr
+	stale := s.lastAccepted == nil
 	s.mu.Unlock()
 
 	switch {
@@ -103,33 +103,33 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 	}
 
 	if lost != nil {
-		if err := s.stage(lost, damaged); err != nil {
+		if err := s.writeNext(lost, damaged); err != nil {
 			return nil, s.recordWriteResult(fmt.Errorf("cannot restore the missing credential file: %w", err))
 		}
-		loaded, damaged[next] = s.recordAsNext(lost), ""
+		loaded, damaged[next] = s.markRestoredAsNext(lost), ""
 		if lost.equal(acc) {
 			s.restoredFromMemory.Store(true)
 		}
 	}
 
 	if acc.equal(loaded[next]) {
-		if err := s.promote(loaded, damaged); err != nil {
+		if err := s.promoteNext(loaded, damaged); err != nil {
 			return nil, s.recordWriteResult(fmt.Errorf("cannot switch to the new credential: %w", err))
 		}
 		s.mu.Lock()
-		loaded, damaged = s.loaded, s.damageBySlot
+		loaded, damaged = s.credentialBySlot, s.damageBySlot
 		s.mu.Unlock()
 	}
 
-	lasts := record.isLasting() && record.Generation == acc.Generation
+	lasts := record.isAcceptedForDay() && record.CredentialGeneration == acc.Generation
 	if lasts && acc.equal(loaded[current]) && !acc.equal(loaded[lasting]) {
-		if err := s.keepLasting(acc, damaged); err != nil {
+		if err := s.copyCurrentToLasting(acc, damaged); err != nil {
 			return nil, s.recordWriteResult(fmt.Errorf("cannot keep a copy of the credential: %w", err))
 		}
 		loaded[lasting] = acc
 	}
 
-	s.saveRecord(record)
+	s.saveAcceptanceIfDue(record)
 	for _, c := range loaded {
 		if c != nil && c.Generation == acc.Generation+1 {
 			return c, nil
@@ -151,12 +151,12 @@ func (s *Store) prepareRotation(acc *Credential, request *time.Time) (target *Cr
 		return nil, s.recordWriteResult(nil)
 	}
 
-	c := &Credential{Machine: acc.Machine, Generation: acc.Generation + 1, Secret: secret.New("fm_")}
+	c := &Credential{MachineID: acc.MachineID, Generation: acc.Generation + 1, Secret: secret.New("fm_")}
 	if request != nil {
 		c.RotationRequestedAt = *request
 	}
 
-	if err := s.stage(c, damaged); err != nil {
+	if err := s.writeNext(c, damaged); err != nil {
 		return nil, s.recordWriteResult(fmt.Errorf("cannot write the new credential: %w", err))
 	}
 
@@ -183,19 +183,19 @@ func (s *Store) setAsideIfDamaged(i slot, damaged [numSlots]string) error {
 	return s.fs.Rename(fileNames[i], fileNames[i]+".damaged")
 }
 
-// stage writes c to credential.next (step 1 in doc.go).
-func (s *Store) stage(c *Credential, damaged [numSlots]string) error {
+// writeNext writes c to credential.next (step 1 in doc.go).
+func (s *Store) writeNext(c *Credential, damaged [numSlots]string) error {
 	if err := s.setAsideIfDamaged(next, damaged); err != nil {
 		return err
 	}
-	if err := ReplaceFile(s.fs, NextFile, encode(c)); err != nil {
+	if err := ReplaceAndVerify(s.fs, NextFile, encode(c)); err != nil {
 		return err
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.loaded[next], s.damageBySlot[next] = c, ""
+	s.credentialBySlot[next], s.damageBySlot[next] = c, ""
 	if s.slotToPresent == next {
 		s.slotToPresent = current // present the accepted credential until the plane has the digest of c
 	}
@@ -203,27 +203,27 @@ func (s *Store) stage(c *Credential, damaged [numSlots]string) error {
 	return nil
 }
 
-// recordAsNext records in memory that c is now stored as credential.next. It is used when c's file has
+// markRestoredAsNext records in memory that c is now stored as credential.next. It is used when c's file has
 // disappeared and agentd has written it back under that name.
-func (s *Store) recordAsNext(c *Credential) [numSlots]*Credential {
+func (s *Store) markRestoredAsNext(c *Credential) [numSlots]*Credential {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.loaded[current].equal(c) {
-		s.loaded[current] = nil
+	if s.credentialBySlot[current].equal(c) {
+		s.credentialBySlot[current] = nil
 		s.slotToPresent = next
 	}
-	return s.loaded
+	return s.credentialBySlot
 }
 
-// promote makes credential.next the current credential, and keeps the old one as
+// promoteNext makes credential.next the current credential, and keeps the old one as
 // credential.previous (step 4 in doc.go).
-func (s *Store) promote(loaded [numSlots]*Credential, damaged [numSlots]string) error {
+func (s *Store) promoteNext(loaded [numSlots]*Credential, damaged [numSlots]string) error {
 	if err := s.setAsideIfDamaged(current, damaged); err != nil {
 		return err
 	}
 
 	if loaded[current] != nil {
-		if err := s.copyCurrent(previous, loaded[current], damaged); err != nil {
+		if err := s.copyCurrentToSlot(previous, loaded[current], damaged); err != nil {
 			return err
 		}
 	}
@@ -248,11 +248,11 @@ func (s *Store) promote(loaded [numSlots]*Credential, damaged [numSlots]string) 
 	defer s.mu.Unlock()
 
 	if loaded[current] != nil {
-		s.loaded[previous] = loaded[current]
+		s.credentialBySlot[previous] = loaded[current]
 		s.damageBySlot[previous] = ""
 	}
 
-	s.loaded[current], s.loaded[next] = loaded[next], nil
+	s.credentialBySlot[current], s.credentialBySlot[next] = loaded[next], nil
 	s.damageBySlot[current] = ""
 	if s.slotToPresent == next {
 		s.slotToPresent = current
@@ -261,9 +261,9 @@ func (s *Store) promote(loaded [numSlots]*Credential, damaged [numSlots]string) 
 	return nil
 }
 
-// copyCurrent copies the current credential c to the file of slot i. The copy is a hard link, which
+// copyCurrentToSlot copies the current credential c to the file of slot i. The copy is a hard link, which
 // needs no disk space. On a file system without hard links, it is a separate file.
-func (s *Store) copyCurrent(i slot, c *Credential, damaged [numSlots]string) error {
+func (s *Store) copyCurrentToSlot(i slot, c *Credential, damaged [numSlots]string) error {
 	if err := s.setAsideIfDamaged(i, damaged); err != nil {
 		return err
 	}
@@ -274,7 +274,7 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [numSlots]string) err
 	}
 
 	if err := s.fs.Link(CurrentFile, tmp); err != nil {
-		return ReplaceFile(s.fs, fileNames[i], encode(c))
+		return ReplaceAndVerify(s.fs, fileNames[i], encode(c))
 	}
 	if err := s.fs.Rename(tmp, fileNames[i]); err != nil {
 		return err
@@ -289,15 +289,15 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [numSlots]string) err
 	return s.fs.SyncDir()
 }
 
-// keepLasting copies the current credential c to credential.lasting. Call it once the plane has been accepting
+// copyCurrentToLasting copies the current credential c to credential.lasting. Call it once the plane has been accepting
 // c for a day.
-func (s *Store) keepLasting(c *Credential, damaged [numSlots]string) error {
-	if err := s.copyCurrent(lasting, c, damaged); err != nil {
+func (s *Store) copyCurrentToLasting(c *Credential, damaged [numSlots]string) error {
+	if err := s.copyCurrentToSlot(lasting, c, damaged); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.loaded[lasting], s.damageBySlot[lasting] = c, ""
+	s.credentialBySlot[lasting], s.damageBySlot[lasting] = c, ""
 	return nil
 }
 
@@ -316,7 +316,7 @@ func (s *Store) revertToLasting(c *Credential, loaded [numSlots]*Credential, dam
 	if err := s.setAsideIfDamaged(current, damaged); err != nil {
 		return err
 	}
-	if err := ReplaceFile(s.fs, CurrentFile, encode(c)); err != nil {
+	if err := ReplaceAndVerify(s.fs, CurrentFile, encode(c)); err != nil {
 		return err
 	}
 

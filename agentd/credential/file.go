@@ -94,7 +94,7 @@ func (d Dir) Lock() (func(), error) {
 
 // Credential is one generation of a machine's secret.
 type Credential struct {
-	Machine    string
+	MachineID  string
 	Generation int64
 	Secret     secret.Text
 	// RotationRequestedAt is the timestamp of the rotation request for which this secret was created, or zero if there was
@@ -106,25 +106,25 @@ func (c *Credential) equal(o *Credential) bool {
 	if c == nil || o == nil {
 		return false
 	}
-	return c.Machine == o.Machine && c.Generation == o.Generation && c.Secret.Digest() == o.Secret.Digest()
+	return c.MachineID == o.MachineID && c.Generation == o.Generation && c.Secret.Digest() == o.Secret.Digest()
 }
 
 // credentialFile is the JSON form of a Credential. The digest detects a file that is valid JSON but was
 // altered.
 type credentialFile struct {
-	Schema     string `json:"schema"`
-	Machine    string `json:"machine"`
-	Generation int64  `json:"generation"`
-	Secret     string `json:"secret"`
-	Digest     string `json:"digest"`
+	Schema       string `json:"schema"`
+	MachineID    string `json:"machine"`
+	Generation   int64  `json:"generation"`
+	Secret       string `json:"secret"`
+	SecretDigest string `json:"digest"`
 	// see Credential.RotationRequestedAt
-	Answers time.Time `json:"answers,omitzero"`
+	AnswersRotationAt time.Time `json:"answers,omitzero"`
 }
 
 const fileSchema = "fleet.machine-secret/v1"
 
 func encode(c *Credential) []byte {
-	b, err := json.Marshal(credentialFile{fileSchema, c.Machine, c.Generation, c.Secret.Reveal(), c.Secret.Digest().Hex(), c.RotationRequestedAt})
+	b, err := json.Marshal(credentialFile{fileSchema, c.MachineID, c.Generation, c.Secret.Reveal(), c.Secret.Digest().Hex(), c.RotationRequestedAt})
 	if err != nil {
 		panic(err) // json.Marshal cannot fail for strings, numbers and times
 	}
@@ -143,9 +143,9 @@ func decode(b []byte) (*Credential, error) {
 		return nil, errDamaged
 	}
 
-	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.FromString(f.Secret), RotationRequestedAt: f.Answers}
-	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.Machine) && f.Generation >= 1
-	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
+	c := &Credential{MachineID: f.MachineID, Generation: f.Generation, Secret: secret.FromString(f.Secret), RotationRequestedAt: f.AnswersRotationAt}
+	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.MachineID) && f.Generation >= 1
+	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.SecretDigest {
 		return nil, errDamaged
 	}
 
@@ -158,9 +158,9 @@ func IsCredentialFile(content []byte) bool {
 	return err == nil
 }
 
-// ReplaceFile atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
+// ReplaceAndVerify atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
 // reads the result back.
-func ReplaceFile(d FS, name string, data []byte) error {
+func ReplaceAndVerify(d FS, name string, data []byte) error {
 	tmp := name + ".tmp"
 	if err := d.Write(tmp, data); err != nil {
 		d.Remove(tmp)

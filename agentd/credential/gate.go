@@ -21,32 +21,32 @@ import (
 // gateNextFile holds a gate token that was fetched and that the plane has not accepted yet.
 const gateNextFile = GateFile + ".next"
 
-// Fetcher downloads one version of a material, such as the gate token, authenticating with c. If the plane
+// MaterialFetcher downloads one version of a material, such as the gate token, authenticating with c. If the plane
 // currently distributes another version, m is nil and `want` is that version.
-type Fetcher interface {
-	Material(ctx context.Context, c Credential, kind string, version int64) (m *wire.Material, want int64, err error)
+type MaterialFetcher interface {
+	FetchMaterial(ctx context.Context, c Credential, kind string, version int64) (m *wire.Material, want int64, err error)
 }
 
-// gateState is the state of the gate token. It is guarded by Store.mu.
-type gateState struct {
-	loaded         *wire.CredentialGate // the most recently accepted or installed token
-	next           *wire.CredentialGate // a fetched token that the plane has not accepted yet
-	nextRefused    bool                 // the plane refused `next`, so the machine presents `loaded`
-	nextAccepted   bool                 // the plane accepted `next`
-	loadedAccepted bool                 // the plane accepted `loaded` after refusing `next`
-	writeProblem   string               // why the last write failed
+// gateTokenState is the state of the gate token. It is guarded by Store.mu.
+type gateTokenState struct {
+	current           *wire.CredentialGate // the most recently accepted or installed token
+	next              *wire.CredentialGate // a fetched token that the plane has not accepted yet
+	nextRefused       bool                 // the plane refused `next`, so the machine presents `loaded`
+	nextAccepted      bool                 // the plane accepted `next`
+	currentReaccepted bool                 // the plane accepted `loaded` after refusing `next`
+	writeProblem      string               // why the last write failed
 }
 
-func (g *gateState) tokenToPresent() *wire.CredentialGate {
-	if g.next != nil && (!g.nextRefused || g.loaded == nil) {
+func (g *gateTokenState) tokenToPresent() *wire.CredentialGate {
+	if g.next != nil && (!g.nextRefused || g.current == nil) {
 		return g.next
 	}
-	return g.loaded
+	return g.current
 }
 
 // tokenWithVersion returns the token with this version, or nil.
-func (g *gateState) tokenWithVersion(version int64) *wire.CredentialGate {
-	for _, v := range []*wire.CredentialGate{g.next, g.loaded} {
+func (g *gateTokenState) tokenWithVersion(version int64) *wire.CredentialGate {
+	for _, v := range []*wire.CredentialGate{g.next, g.current} {
 		if v != nil && v.Version == version {
 			return v
 		}
@@ -55,13 +55,13 @@ func (g *gateState) tokenWithVersion(version int64) *wire.CredentialGate {
 }
 
 // selectToken selects v as the token to present. v must be g.loaded or g.next.
-func (g *gateState) selectToken(v *wire.CredentialGate) {
-	g.nextRefused, g.loadedAccepted = v != g.next, false
+func (g *gateTokenState) selectToken(v *wire.CredentialGate) {
+	g.nextRefused, g.currentReaccepted = v != g.next, false
 }
 
-// readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe: the
+// readGateTokens reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe: the
 // machine writes a new token and reads it back before it presents it, so a partly written token was never used.
-func (s *Store) readGate() (g gateState, err error) {
+func (s *Store) readGateTokens() (g gateTokenState, err error) {
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
 		if v, err := wire.ParseGate(string(b)); err == nil {
@@ -83,7 +83,7 @@ func (s *Store) readGate() (g gateState, err error) {
 		return g, errDamaged
 	}
 
-	g.loaded = &v
+	g.current = &v
 	if g.next != nil && *g.next == v {
 		g.next = nil
 	}
@@ -93,11 +93,11 @@ func (s *Store) readGate() (g gateState, err error) {
 
 // updateFromDisk replaces the in-memory gate tokens with those read from disk. If gate.next is unchanged, it stays
 // marked as accepted or refused.
-func (g *gateState) updateFromDisk(disk gateState) {
+func (g *gateTokenState) updateFromDisk(disk gateTokenState) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
 		disk.nextRefused = g.nextRefused
 		disk.nextAccepted = g.nextAccepted
-		disk.loadedAccepted = g.loadedAccepted
+		disk.currentReaccepted = g.currentReaccepted
 	}
 	disk.writeProblem = g.writeProblem
 	*g = disk
@@ -107,24 +107,24 @@ func (g *gateState) updateFromDisk(disk gateState) {
 func (s *Store) MarkGateAccepted(version int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n := s.gates.next; n != nil && n.Version == version {
-		s.gates.nextAccepted = true
-	} else if h := s.gates.loaded; n != nil && h != nil && h.Version == version {
-		s.gates.loadedAccepted = true
+	if n := s.gateTokens.next; n != nil && n.Version == version {
+		s.gateTokens.nextAccepted = true
+	} else if h := s.gateTokens.current; n != nil && h != nil && h.Version == version {
+		s.gateTokens.currentReaccepted = true
 	}
 }
 
-// AdvanceGate continues a gate token rotation after an accepted check-in. If the plane has accepted a new version,
-// AdvanceGate renames `gate.next` to `gate`. If the plane wants another version, AdvanceGate fetches it.
+// AdvanceGateToken continues a gate token rotation after an accepted check-in. If the plane has accepted a new version,
+// AdvanceGateToken renames `gate.next` to `gate`. If the plane wants another version, AdvanceGateToken fetches it.
 // `moved` reports whether the machine must now present a different version.
-func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want int64) (moved bool, err error) {
-	if err := s.promoteGate(); err != nil {
+func (s *Store) AdvanceGateToken(ctx context.Context, f MaterialFetcher, c Credential, want int64) (moved bool, err error) {
+	if err := s.promoteGateIfAccepted(); err != nil {
 		return false, err
 	}
 
 	s.mu.Lock()
-	p := s.gates.tokenToPresent()
-	if want == 0 && s.gates.next != nil && s.gates.nextRefused && s.gates.loadedAccepted {
+	p := s.gateTokens.tokenToPresent()
+	if want == 0 && s.gateTokens.next != nil && s.gateTokens.nextRefused && s.gateTokens.currentReaccepted {
 		s.mu.Unlock()
 		return false, s.dropNextGate()
 	}
@@ -134,38 +134,38 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 		return false, nil
 	}
 
-	if v := s.gates.tokenWithVersion(want); v != nil {
-		s.gates.selectToken(v)
+	if v := s.gateTokens.tokenWithVersion(want); v != nil {
+		s.gateTokens.selectToken(v)
 		s.mu.Unlock()
 		return true, nil
 	}
 	s.mu.Unlock()
 
-	m, _, err := f.Material(ctx, c, wire.MaterialGate, want)
+	m, _, err := f.FetchMaterial(ctx, c, wire.MaterialGate, want)
 	if err != nil || m == nil { // m is nil if the plane's version has changed again; the next check-in reports it
 		return false, err
 	}
 
-	return s.stageGate(m)
+	return s.stageGateToken(m)
 }
 
-// DiagnoseGate finds out whether a check-in was refused because of the gate token. It requests the gate token with
+// RefetchGateToken finds out whether a check-in was refused because of the gate token. It requests the gate token with
 // each credential in turn, starting with the one in use, until a request succeeds. From then on, the machine
 // presents that credential. `moved` reports whether the machine must present another gate token.
-func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err error) {
+func (s *Store) RefetchGateToken(ctx context.Context, f MaterialFetcher) (moved bool, err error) {
 	s.mu.Lock()
 	var has int64
-	p := s.gates.tokenToPresent()
+	p := s.gateTokens.tokenToPresent()
 	if p != nil {
 		has = p.Version
 	}
 	s.mu.Unlock()
 
 	var last error
-	for _, c := range s.credentials() {
-		m, want, err := f.Material(ctx, c, wire.MaterialGate, has)
+	for _, c := range s.distinctCredentials() {
+		m, want, err := f.FetchMaterial(ctx, c, wire.MaterialGate, has)
 		if err == nil && m == nil && want != 0 {
-			m, _, err = f.Material(ctx, c, wire.MaterialGate, want)
+			m, _, err = f.FetchMaterial(ctx, c, wire.MaterialGate, want)
 		}
 		if err != nil {
 			last = errors.Join(last, err)
@@ -174,7 +174,7 @@ func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err er
 
 		s.mu.Lock()
 		for i := range numSlots {
-			if s.loaded[i].equal(&c) {
+			if s.credentialBySlot[i].equal(&c) {
 				s.slotToPresent = i
 			}
 		}
@@ -184,7 +184,7 @@ func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err er
 			return false, nil
 		}
 
-		return s.stageGate(m)
+		return s.stageGateToken(m)
 	}
 
 	if last != nil {
@@ -192,7 +192,7 @@ func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err er
 		// a current and a new gate token, switch to the one that it did not present last.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if g := &s.gates; g.next != nil && g.loaded != nil {
+		if g := &s.gateTokens; g.next != nil && g.current != nil {
 			g.nextRefused = !g.nextRefused
 			return true, last
 		}
@@ -201,8 +201,8 @@ func (s *Store) DiagnoseGate(ctx context.Context, f Fetcher) (moved bool, err er
 	return false, last
 }
 
-// stageGate writes a fetched gate token to gate.next.
-func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
+// stageGateToken writes a fetched gate token to gate.next.
+func (s *Store) stageGateToken(m *wire.Material) (moved bool, err error) {
 	v := wire.CredentialGate{Version: m.Version, Value: m.Value}
 	if err := v.Check(); err != nil {
 		return false, fmt.Errorf("cannot use the gate token: %w", err)
@@ -218,31 +218,31 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	defer unlock()
 
 	s.mu.Lock()
-	before := s.gates.tokenToPresent()
-	if o := s.gates.tokenWithVersion(v.Version); o != nil && *o == v {
-		s.gates.selectToken(o)
+	before := s.gateTokens.tokenToPresent()
+	if o := s.gateTokens.tokenWithVersion(v.Version); o != nil && *o == v {
+		s.gateTokens.selectToken(o)
 		s.mu.Unlock()
 		return before != o, nil
 	}
 	s.mu.Unlock()
 
-	if err := ReplaceFile(s.fs, gateNextFile, []byte(v.FileContent())); err != nil {
+	if err := ReplaceAndVerify(s.fs, gateNextFile, []byte(v.FileContent())); err != nil {
 		return false, s.recordGateWriteResult(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 
 	s.mu.Lock()
-	s.gates.next = &v
-	s.gates.nextRefused = false
-	s.gates.nextAccepted = false
-	s.gates.loadedAccepted = false
+	s.gateTokens.next = &v
+	s.gateTokens.nextRefused = false
+	s.gateTokens.nextAccepted = false
+	s.gateTokens.currentReaccepted = false
 	s.mu.Unlock()
 	return true, s.recordGateWriteResult(nil)
 }
 
-// promoteGate renames `gate.next` to `gate` once the plane has accepted the new token.
-func (s *Store) promoteGate() error {
+// promoteGateIfAccepted renames `gate.next` to `gate` once the plane has accepted the new token.
+func (s *Store) promoteGateIfAccepted() error {
 	s.mu.Lock()
-	n, accepted := s.gates.next, s.gates.nextAccepted
+	n, accepted := s.gateTokens.next, s.gateTokens.nextAccepted
 	s.mu.Unlock()
 
 	if n == nil || !accepted {
@@ -268,7 +268,7 @@ func (s *Store) promoteGate() error {
 	}
 	if err != nil {
 		// The accepted token is only in memory now, so write it to the disk again.
-		if err := ReplaceFile(s.fs, gateNextFile, []byte(n.FileContent())); err != nil {
+		if err := ReplaceAndVerify(s.fs, gateNextFile, []byte(n.FileContent())); err != nil {
 			return s.recordGateWriteResult(fmt.Errorf("cannot store the accepted gate token: %w", err))
 		}
 	}
@@ -281,10 +281,10 @@ func (s *Store) promoteGate() error {
 	}
 
 	s.mu.Lock()
-	s.gates.loaded = n
-	s.gates.next = nil
-	s.gates.nextAccepted = false
-	s.gates.nextRefused = false
+	s.gateTokens.current = n
+	s.gateTokens.next = nil
+	s.gateTokens.nextAccepted = false
+	s.gateTokens.nextRefused = false
 	s.mu.Unlock()
 	return s.recordGateWriteResult(nil)
 }
@@ -306,9 +306,9 @@ func (s *Store) dropNextGate() error {
 	}
 
 	s.mu.Lock()
-	s.gates.next = nil
-	s.gates.nextRefused = false
-	s.gates.loadedAccepted = false
+	s.gateTokens.next = nil
+	s.gateTokens.nextRefused = false
+	s.gateTokens.currentReaccepted = false
 	s.mu.Unlock()
 	return s.recordGateWriteResult(nil)
 }
@@ -316,9 +316,9 @@ func (s *Store) dropNextGate() error {
 func (s *Store) recordGateWriteResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.gates.writeProblem = ""
+	s.gateTokens.writeProblem = ""
 	if err != nil {
-		s.gates.writeProblem = err.Error()
+		s.gateTokens.writeProblem = err.Error()
 	}
 	return err
 }

@@ -23,7 +23,7 @@ type gatePlane struct {
 
 var errNotYou = errors.New("unauthorized")
 
-func (g *gatePlane) Material(_ context.Context, c Credential, kind string, version int64) (*wire.Material, int64, error) {
+func (g *gatePlane) FetchMaterial(_ context.Context, c Credential, kind string, version int64) (*wire.Material, int64, error) {
 	g.asked = append(g.asked, version)
 	switch {
 	case g.err != nil:
@@ -96,7 +96,7 @@ func versionIn(t *testing.T, dir, name string) int64 {
 
 func presents(t *testing.T, s *Store, version int64) {
 	t.Helper()
-	_, g := s.Plane()
+	_, g := s.PlaneAndGate()
 	var got int64
 	if g != nil {
 		got = g.Version
@@ -111,11 +111,11 @@ func presents(t *testing.T, s *Store, version int64) {
 func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	s, fs, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil || len(g.asked) != 0 {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 0); moved || err != nil || len(g.asked) != 0 {
 		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v, g.asked %v; want moved = false, no error and empty g.asked", moved, err, g.asked)
 	}
 
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
@@ -128,12 +128,12 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	s = Open(fs)
 	presents(t, s, 2)
 	s.MarkGateAccepted(1) // the plane accepts the earlier version, which does not show that it accepts the new one
-	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 1 on disk", err)
 	}
 
 	s.MarkGateAccepted(2)
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 0); moved || err != nil {
 		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	if versionIn(t, dir, GateFile) != 2 || versionIn(t, dir, gateNextFile) != 0 {
@@ -146,7 +146,7 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	s, fs, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
 	fs.full = true
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); moved || err == nil {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); moved || err == nil {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = false and an error", moved, err)
 	}
 
@@ -156,14 +156,14 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	}
 
 	fs.full = false
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || s.Status().WriteProblem != "" {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil || s.Status().WriteProblem != "" {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 
 	// Promoting an accepted token needs no disk space.
 	fs.full = true
 	s.MarkGateAccepted(2)
-	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 2 {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 2 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 2 on disk", err)
 	}
 }
@@ -173,21 +173,21 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 	s, _, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
 
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 1); !moved || err != nil || len(g.asked) != 1 {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 1); !moved || err != nil || len(g.asked) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 1): got moved %v, error %v, g.asked %v; want moved = true, no error and 1 entry in g.asked", moved, err, g.asked)
 	}
 
 	presents(t, s, 1)
-	if s.AdvanceGate(t.Context(), g, c, 0); versionIn(t, dir, gateNextFile) != 2 {
+	if s.AdvanceGateToken(t.Context(), g, c, 0); versionIn(t, dir, gateNextFile) != 2 {
 		t.Fatal("it was removed before the other one was accepted")
 	}
 
 	s.MarkGateAccepted(1)
-	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
 	}
 	presents(t, s, 1)
@@ -200,7 +200,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 		t.Run(name, func(t *testing.T) {
 			s, _, c, dir := gatedStore(t, loaded)
 			g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
-			if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
+			if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
 				t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
@@ -211,7 +211,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 
 			// The machine now has the current token, so the token cannot be the reason for a
 			// refusal.
-			if moved, err := s.DiagnoseGate(t.Context(), g); moved || err != nil {
+			if moved, err := s.RefetchGateToken(t.Context(), g); moved || err != nil {
 				t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 			}
 		})
@@ -221,11 +221,11 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 	// token was therefore altered, and must be replaced.
 	s, _, c, _ := gatedStore(t, gateOf(5))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
-	if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
+	if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
-	if _, p := s.Plane(); *p != *g.gives {
+	if _, p := s.PlaneAndGate(); *p != *g.gives {
 		t.Error("the altered token is still presented")
 	}
 }
@@ -233,23 +233,23 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 	s, _, c, _ := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if moved, _ := s.DiagnoseGate(t.Context(), &gatePlane{err: errors.New("no route")}); moved {
+	if moved, _ := s.RefetchGateToken(t.Context(), &gatePlane{err: errors.New("no route")}); moved {
 		t.Error("there is no other token to try")
 	}
 
-	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
 
 	for _, want := range []int64{1, 2, 1} {
-		if moved, err := s.DiagnoseGate(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
+		if moved, err := s.RefetchGateToken(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
 			t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and an error", moved, err)
 		}
 		presents(t, s, want)
 	}
 
 	// If the plane requires no gate token, the gate token cannot be the reason for the refusal.
-	if moved, err := s.DiagnoseGate(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
+	if moved, err := s.RefetchGateToken(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	presents(t, s, 1)
@@ -259,7 +259,7 @@ func TestMalformedGateTokenIsRefused(t *testing.T) {
 	s, _, c, dir := gatedStore(t, gateOf(1))
 	for _, value := range []string{"", "short", "with a blank in it, and long enough", "line\nbreaks-that-would-be-two-headers", strings.Repeat("x", 300)} {
 		g := &gatePlane{to: c.Secret.Digest(), gives: &wire.CredentialGate{Version: 2, Value: value}}
-		if moved, err := s.AdvanceGate(t.Context(), g, c, 2); moved || err == nil || value != "" && strings.Contains(err.Error(), value) {
+		if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); moved || err == nil || value != "" && strings.Contains(err.Error(), value) {
 			t.Errorf("%q: AdvanceGate(g, c, 2): got moved %v, error %v; want no move and an error that does not reveal the token", value, moved, err)
 		}
 	}
@@ -271,7 +271,7 @@ func TestMalformedGateTokenIsRefused(t *testing.T) {
 func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 	s, fs, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
 
@@ -281,7 +281,7 @@ func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 
 	s = Open(fs)
 	presents(t, s, 1)
-	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || versionIn(t, dir, gateNextFile) != 2 {
+	if moved, err := s.AdvanceGateToken(t.Context(), g, c, 2); !moved || err != nil || versionIn(t, dir, gateNextFile) != 2 {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want a move and version 2 staged", moved, err)
 	}
 }
@@ -289,7 +289,7 @@ func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 func TestInstallDropsStagedGateToken(t *testing.T) { // R6, R26
 	s, _, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
-	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
 
@@ -316,14 +316,14 @@ func TestInstallDropsStagedGateToken(t *testing.T) { // R6, R26
 func TestReloadReadsGateToken(t *testing.T) { // R26
 	s, _, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(3)}
-	if _, err := s.AdvanceGate(t.Context(), g, c, 3); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 3); err != nil {
 		t.Fatal(err)
 	}
 
 	s.Reload()
 	presents(t, s, 3) // the staged version is still presented
 	s.MarkGateAccepted(3)
-	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil {
+	if _, err := s.AdvanceGateToken(t.Context(), g, c, 0); err != nil {
 		t.Fatal(err)
 	}
 
@@ -344,7 +344,7 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 		t.Errorf("Status: got %+v, want 1 entry in st.Damaged", st)
 	}
 
-	if moved, err := s.DiagnoseGate(t.Context(), g); !moved || err != nil {
+	if moved, err := s.RefetchGateToken(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	presents(t, s, 3)

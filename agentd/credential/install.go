@@ -111,13 +111,13 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	defer unlock()
 	s.reload()
 	s.mu.Lock()
-	loaded, damaged, plane, record, revoked := s.loaded, s.damageBySlot, s.plane, s.record, s.revokedRecord != nil
+	loaded, damaged, plane, record, revoked := s.credentialBySlot, s.damageBySlot, s.plane, s.acceptance, s.revocation != nil
 	s.mu.Unlock()
 	if err := s.CheckReadable(); err != nil && !force {
 		return "", err
 	}
 
-	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+	c := &Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 	old := newestCredential(loaded)
 	proven := record != nil && !revoked
 
@@ -125,16 +125,16 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	if old != nil {
 		outcome = Replaced
 		switch {
-		case old.Machine == c.Machine && containsCredential(loaded, c):
+		case old.MachineID == c.MachineID && containsCredential(loaded, c):
 			outcome = Unchanged
 		case force:
-		case old.Machine == c.Machine && proven && old.Generation >= c.Generation:
+		case old.MachineID == c.MachineID && proven && old.Generation >= c.Generation:
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine already has a working credential, generation %d", old.Generation).
 				WithHint("no action is needed; to install the given credential anyway, use --replace")
-		case old.Machine != c.Machine && proven && plane != nil && plane.URL != doc.Plane.URL:
+		case old.MachineID != c.MachineID && proven && plane != nil && plane.URL != doc.Plane.URL:
 			return "", fault.New(fault.Refused, "credential_lives",
-				"this machine is already admitted as %s at another plane, %s", old.Machine, plane.URL).
+				"this machine is already admitted as %s at another plane, %s", old.MachineID, plane.URL).
 				WithHint("delete the machine at that plane first, or use --replace")
 		}
 	}
@@ -146,7 +146,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		}
 	}
 
-	if err := s.writePlane(doc); err != nil {
+	if err := s.writePlaneAndGate(doc); err != nil {
 		return "", s.recordWriteResult(fmt.Errorf("cannot write the plane's URL and the gate token: %w", err))
 	}
 
@@ -156,7 +156,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 				return "", s.recordWriteResult(err)
 			}
 		}
-		if err := ReplaceFile(s.fs, CurrentFile, encode(c)); err != nil {
+		if err := ReplaceAndVerify(s.fs, CurrentFile, encode(c)); err != nil {
 			return "", s.recordWriteResult(fmt.Errorf("cannot write the credential: %w", err))
 		}
 	}
@@ -202,7 +202,7 @@ func containsCredential(loaded [numSlots]*Credential, c *Credential) bool {
 }
 
 // archiveReplaced renames the old credential to credential.replaced, and removes its other generations and the saved
-// machine record.
+// acceptance.
 func (s *Store) archiveReplaced(loaded [numSlots]*Credential, damaged [numSlots]string) error {
 	if loaded[current] != nil {
 		if err := s.fs.Rename(CurrentFile, ReplacedFile); err != nil {
@@ -226,25 +226,25 @@ func (s *Store) archiveReplaced(loaded [numSlots]*Credential, damaged [numSlots]
 		}
 	}
 
-	if err := s.fs.Remove(recordFile); err != nil {
+	if err := s.fs.Remove(acceptanceFile); err != nil {
 		return err
 	}
 
 	return s.fs.SyncDir()
 }
 
-func (s *Store) writePlane(doc *wire.Credential) error {
+func (s *Store) writePlaneAndGate(doc *wire.Credential) error {
 	// An install cancels any pending change to the plane's URL or trust roots.
 	if err := s.fs.Remove(nextPlaneFile); err != nil {
 		return err
 	}
 
-	b, err := encodePlane(Plane(doc.Plane))
+	b, err := encodePlane(PlaneConfig(doc.Plane))
 	if err != nil {
 		return err
 	}
 
-	if err := ReplaceFile(s.fs, PlaneFile, b); err != nil {
+	if err := ReplaceAndVerify(s.fs, PlaneFile, b); err != nil {
 		return err
 	}
 	if err := s.fs.Remove(PreviousPlaneFile); err != nil {
@@ -254,7 +254,7 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 		return errors.Join(s.fs.Remove(gateNextFile), s.fs.Remove(GateFile))
 	}
 
-	if err := ReplaceFile(s.fs, GateFile, []byte(doc.Gate.FileContent())); err != nil {
+	if err := ReplaceAndVerify(s.fs, GateFile, []byte(doc.Gate.FileContent())); err != nil {
 		return err
 	}
 

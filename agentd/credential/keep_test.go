@@ -100,7 +100,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	d.Sync(GateFile)
 	s.Reload()
 
-	plane, gate := s.Plane()
+	plane, gate := s.PlaneAndGate()
 	if plane == nil || gate == nil {
 		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().DamagedFiles)
 	}
@@ -115,7 +115,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 			t.Fatalf("%v: the credential in use was dropped", err)
 		}
 
-		if p, g := s.Plane(); p == nil || *p != *plane || g == nil || *g != *gate {
+		if p, g := s.PlaneAndGate(); p == nil || *p != *plane || g == nil || *g != *gate {
 			t.Fatalf("%v: the plane's URL or the gate token was dropped: %v %v", err, p, g)
 		}
 		if len(s.Status().DamagedFiles) == 0 {
@@ -210,7 +210,7 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 		c, _ := s.CredentialToPresent()
 		s.MarkAccepted(c, time.Now())
 		doc := testDoc()
-		doc.Machine = c.Machine
+		doc.Machine = c.MachineID
 		change(doc)
 		if _, err := Open(d).Install(doc, true); err != nil {
 			t.Fatal(err)
@@ -322,7 +322,7 @@ func TestCredentialRestoredFromMemoryIsReportedOnce(t *testing.T) {
 	d, s, p := rotatedOnce(t)
 	c, _ := s.CredentialToPresent()
 	s.MarkAccepted(c, time.Now())
-	if s.TakeRestoredFlag() {
+	if s.TakeRestoredFromMemory() {
 		t.Error("a rotation counts as a repair")
 	}
 
@@ -331,7 +331,7 @@ func TestCredentialRestoredFromMemoryIsReportedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if first, second := s.TakeRestoredFlag(), s.TakeRestoredFlag(); !first || second {
+	if first, second := s.TakeRestoredFromMemory(), s.TakeRestoredFromMemory(); !first || second {
 		t.Errorf("reported: %t, then %t", first, second)
 	}
 }

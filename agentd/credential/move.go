@@ -76,23 +76,23 @@ const previousPlaneTrustWindow = 30 * 24 * time.Hour
 
 // PlaneTester tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this
 // machine. m is the signed statement that proposes p.
-type PlaneTester func(ctx context.Context, p Plane, m *wire.Material) error
+type PlaneTester func(ctx context.Context, p PlaneConfig, m *wire.Material) error
 
 // signedKinds are the kinds of material that a person signs, in the order in which they are applied. Roots come
 // first, because a new URL may need them.
 var signedKinds = []string{wire.MaterialTrust, wire.MaterialURL}
 
 // StatementVersion returns the last applied statement version for the given kind, or 0 if none was applied.
-func (p *Plane) StatementVersion(kind string) int64 {
+func (p *PlaneConfig) StatementVersion(kind string) int64 {
 	if kind == wire.MaterialURL {
 		return p.URLVersion
 	}
 	return p.TrustVersion
 }
 
-// satisfies reports whether p already contains the URL or root certificates of the statement st. It ignores extra
+// alreadyReflects reports whether p already contains the URL or root certificates of the statement st. It ignores extra
 // roots in p, such as retired ones that an install stored. Applying st removes the extra roots.
-func (p *Plane) satisfies(st *wire.Statement) bool {
+func (p *PlaneConfig) alreadyReflects(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)
 	}
@@ -102,12 +102,12 @@ func (p *Plane) satisfies(st *wire.Statement) bool {
 	return strings.Contains(p.RootsPEM, st.RootsPEM)
 }
 
-// moveState tracks the attempts to apply signed statements. It is guarded by Store.mu.
-type moveState struct {
-	failuresByKind map[string]int // consecutive failed attempts, by statement kind
-	skipsByKind    map[string]int // check-ins to wait before the next attempt, by statement kind
-	rejection      string         // why the last statement was not accepted
-	mayBeStaged    bool           // plane.next may exist
+// statementAttempts tracks the attempts to apply signed statements. It is guarded by Store.mu.
+type statementAttempts struct {
+	failuresByKind   map[string]int // consecutive failed attempts, by statement kind
+	skipsLeftByKind  map[string]int // check-ins to wait before the next attempt, by statement kind
+	lastRejection    string         // why the last statement was not accepted
+	nextFileMayExist bool           // plane.next may exist
 }
 
 // maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 check-ins.
@@ -121,8 +121,8 @@ var (
 	errStatementNotNewer  = errors.New("the statement is not newer than this machine's configuration")
 )
 
-// applyStatement verifies the statement m and returns p with the URL or roots from m.
-func (s *Store) applyStatement(p Plane, m *wire.Material) (Plane, error) {
+// verifiedConfigFrom verifies the statement m and returns p with the URL or roots from m.
+func (s *Store) verifiedConfigFrom(p PlaneConfig, m *wire.Material) (PlaneConfig, error) {
 	keys, err := s.fs.Read(SignersFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, errNoSigners
@@ -160,7 +160,7 @@ func (s *Store) applyStatement(p Plane, m *wire.Material) (Plane, error) {
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
 		return p, errors.New("the statement does not match the requested kind or version")
-	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.satisfies(st) && !s.missedAtPreviousURL(p, st):
+	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.alreadyReflects(st) && !s.isMissedRootsStatement(p, st):
 		return p, errOtherPlane
 	case st.Version <= p.StatementVersion(st.Kind):
 		return p, errStatementNotNewer
@@ -200,18 +200,18 @@ func checkRoots(text string) error {
 	}
 }
 
-// AdvancePlane applies a newer statement after an accepted check-in. `want` maps each kind of material to the
+// ApplyWantedStatement applies a newer statement after an accepted check-in. `want` maps each kind of material to the
 // version that the plane wants this machine to use. `moved` reports whether plane.json changed.
-func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want map[string]int64, try PlaneTester) (moved bool, err error) {
-	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
+func (s *Store) ApplyWantedStatement(ctx context.Context, f MaterialFetcher, c Credential, want map[string]int64, try PlaneTester) (moved bool, err error) {
+	if moved, err = s.resumeStagedStatement(ctx, try); moved || err != nil {
 		return moved, err
 	}
 
 	skipped := false
 	for _, kind := range signedKinds {
-		p, _ := s.Plane()
+		p, _ := s.PlaneAndGate()
 		if p == nil || want[kind] == 0 || want[kind] == p.StatementVersion(kind) {
-			s.resetBackoff(kind)
+			s.resetStatementBackoff(kind)
 			continue
 		}
 
@@ -220,12 +220,12 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 			continue
 		}
 
-		m, _, err := f.Material(ctx, c, kind, want[kind])
+		m, _, err := f.FetchMaterial(ctx, c, kind, want[kind])
 		if err != nil || m == nil {
 			return false, err
 		}
 
-		return s.tryStatement(ctx, m, try, currentPlane)
+		return s.stageAndTestStatement(ctx, m, try, currentPlane)
 	}
 
 	if !skipped {
@@ -235,14 +235,14 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 	return false, nil
 }
 
-// SeekStatement asks a plane for a newer signed statement and applies it. It tries each credential in turn.
-func (s *Store) SeekStatement(ctx context.Context, f Fetcher, try PlaneTester) (moved bool, err error) {
-	return s.seekStatementAt(ctx, f, try, currentPlane)
+// ApplyNewerStatement asks a plane for a newer signed statement and applies it. It tries each credential in turn.
+func (s *Store) ApplyNewerStatement(ctx context.Context, f MaterialFetcher, try PlaneTester) (moved bool, err error) {
+	return s.applyStatementFrom(ctx, f, try, currentPlane)
 }
 
-// SeekStatementAtPrevious is like SeekStatement, for a Fetcher that asks the previous plane.
-func (s *Store) SeekStatementAtPrevious(ctx context.Context, f Fetcher, try PlaneTester) (moved bool, err error) {
-	return s.seekStatementAt(ctx, f, try, previousPlane)
+// ApplyStatementFromPrevious is like ApplyNewerStatement, for a MaterialFetcher that asks the previous plane.
+func (s *Store) ApplyStatementFromPrevious(ctx context.Context, f MaterialFetcher, try PlaneTester) (moved bool, err error) {
+	return s.applyStatementFrom(ctx, f, try, previousPlane)
 }
 
 // statementSource says which plane distributed a statement.
@@ -253,13 +253,13 @@ const (
 	previousPlane
 )
 
-func (s *Store) seekStatementAt(ctx context.Context, f Fetcher, try PlaneTester, from statementSource) (moved bool, err error) {
-	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
+func (s *Store) applyStatementFrom(ctx context.Context, f MaterialFetcher, try PlaneTester, from statementSource) (moved bool, err error) {
+	if moved, err = s.resumeStagedStatement(ctx, try); moved || err != nil {
 		return moved, err
 	}
 
 	for _, kind := range signedKinds {
-		p, _ := s.Plane()
+		p, _ := s.PlaneAndGate()
 		if p == nil {
 			return false, nil
 		}
@@ -268,7 +268,7 @@ func (s *Store) seekStatementAt(ctx context.Context, f Fetcher, try PlaneTester,
 			return false, err
 		}
 		if m != nil { // earlier failures delay nothing, because the machine is cut off until a trial succeeds
-			return s.tryStatement(ctx, m, try, from)
+			return s.stageAndTestStatement(ctx, m, try, from)
 		}
 	}
 
@@ -277,13 +277,13 @@ func (s *Store) seekStatementAt(ctx context.Context, f Fetcher, try PlaneTester,
 
 // fetchNewerStatement fetches the plane's current signed statement of the given kind. It returns nil unless that statement is
 // newer than version `has`.
-func (s *Store) fetchNewerStatement(ctx context.Context, f Fetcher, kind string, has int64) (*wire.Material, error) {
+func (s *Store) fetchNewerStatement(ctx context.Context, f MaterialFetcher, kind string, has int64) (*wire.Material, error) {
 	var last error
-	for _, c := range s.credentials() {
-		_, want, err := f.Material(ctx, c, kind, has)
+	for _, c := range s.distinctCredentials() {
+		_, want, err := f.FetchMaterial(ctx, c, kind, has)
 		if err == nil && want > has {
 			var m *wire.Material
-			if m, _, err = f.Material(ctx, c, kind, want); err == nil {
+			if m, _, err = f.FetchMaterial(ctx, c, kind, want); err == nil {
 				return m, nil
 			}
 		}
@@ -296,46 +296,46 @@ func (s *Store) fetchNewerStatement(ctx context.Context, f Fetcher, kind string,
 	return nil, last
 }
 
-// Candidates returns the credentials with which to test a new URL or new roots. It returns only the presented credential
+// CredentialsToTry returns the credentials with which to test a new URL or new roots. It returns only the presented credential
 // if the plane has accepted it. Otherwise it returns all credentials, because the presented one may be outdated.
-func (s *Store) Candidates() []Credential {
-	all := s.credentials()
+func (s *Store) CredentialsToTry() []Credential {
+	all := s.distinctCredentials()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(all) > 0 && s.accepted.equal(&all[0]) {
+	if len(all) > 0 && s.lastAccepted.equal(&all[0]) {
 		return all[:1]
 	}
 	return all
 }
 
-// credentials returns the credentials on disk, without duplicates. The one that the machine presents
+// distinctCredentials returns the credentials on disk, without duplicates. The one that the machine presents
 // comes first.
-func (s *Store) credentials() (out []Credential) {
+func (s *Store) distinctCredentials() (out []Credential) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range numSlots {
-		if c := s.loaded[(s.slotToPresent+i)%numSlots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.equal(c) }) {
+		if c := s.credentialBySlot[(s.slotToPresent+i)%numSlots]; c != nil && !slices.ContainsFunc(out, func(o Credential) bool { return o.equal(c) }) {
 			out = append(out, *c)
 		}
 	}
 	return out
 }
 
-// tryStatement saves a signed statement to plane.next and tests the new configuration. It commits the change if the
+// stageAndTestStatement saves a signed statement to plane.next and tests the new configuration. It commits the change if the
 // test succeeds, and discards it otherwise.
-func (s *Store) tryStatement(ctx context.Context, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
+func (s *Store) stageAndTestStatement(ctx context.Context, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
 	loaded, next, err := s.stageStatement(m)
 	if err != nil {
-		s.backOff(m.Kind)
+		s.recordStatementFailure(m.Kind)
 		return false, s.recordStatementResult(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 	return s.testAndCommit(ctx, loaded, next, m, try, from)
 }
 
-// resumeMove continues with a statement that was staged before a crash.
-func (s *Store) resumeMove(ctx context.Context, try PlaneTester) (moved bool, err error) {
+// resumeStagedStatement continues with a statement that was staged before a crash.
+func (s *Store) resumeStagedStatement(ctx context.Context, try PlaneTester) (moved bool, err error) {
 	s.mu.Lock()
-	staged := s.moves.mayBeStaged
+	staged := s.statements.nextFileMayExist
 	s.mu.Unlock()
 
 	if !staged {
@@ -346,26 +346,26 @@ func (s *Store) resumeMove(ctx context.Context, try PlaneTester) (moved bool, er
 	if errors.Is(err, fs.ErrNotExist) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.moves.mayBeStaged = false
+		s.statements.nextFileMayExist = false
 		return false, nil
 	}
 
 	var m wire.Material
-	p, _ := s.Plane()
+	p, _ := s.PlaneAndGate()
 	if err == nil && p != nil {
 		if err = json.Unmarshal(b, &m); err == nil {
-			var next Plane
-			if next, err = s.applyStatement(*p, &m); err == nil {
+			var next PlaneConfig
+			if next, err = s.verifiedConfigFrom(*p, &m); err == nil {
 				return s.testAndCommit(ctx, *p, next, &m, try, currentPlane)
 			}
 		}
 	}
 
-	return false, s.dropStatement() // the statement is damaged or already applied, or its signer was removed
+	return false, s.dropStagedStatement() // the statement is damaged or already applied, or its signer was removed
 }
 
 // stageStatement verifies a statement and writes it to plane.next.
-func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error) {
+func (s *Store) stageStatement(m *wire.Material) (loaded, next PlaneConfig, err error) {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 
@@ -375,12 +375,12 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error)
 	}
 	defer unlock()
 
-	p, _ := s.Plane()
+	p, _ := s.PlaneAndGate()
 	if p == nil {
 		return loaded, next, errors.New("this machine has no plane URL")
 	}
 
-	if next, err = s.applyStatement(*p, m); err != nil {
+	if next, err = s.verifiedConfigFrom(*p, m); err != nil {
 		return *p, next, err
 	}
 
@@ -390,22 +390,22 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error)
 	}
 
 	s.mu.Lock()
-	s.moves.mayBeStaged = true
+	s.statements.nextFileMayExist = true
 	s.mu.Unlock()
-	return *p, next, ReplaceFile(s.fs, nextPlaneFile, append(b, '\n'))
+	return *p, next, ReplaceAndVerify(s.fs, nextPlaneFile, append(b, '\n'))
 }
 
 // testAndCommit tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) testAndCommit(ctx context.Context, loaded, next Plane, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
+func (s *Store) testAndCommit(ctx context.Context, loaded, next PlaneConfig, m *wire.Material, try PlaneTester, from statementSource) (moved bool, err error) {
 	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {
 				return false, err // the trial was interrupted; the next call repeats it
 			}
-			s.backOff(m.Kind)
+			s.recordStatementFailure(m.Kind)
 			return false, errors.Join(
-				s.recordStatementResult(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.dropStatement())
+				s.recordStatementResult(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.dropStagedStatement())
 		}
 	}
 
@@ -413,12 +413,12 @@ func (s *Store) testAndCommit(ctx context.Context, loaded, next Plane, m *wire.M
 		return false, s.recordStatementResult(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 
-	s.resetBackoff(m.Kind)
+	s.resetStatementBackoff(m.Kind)
 	return true, s.recordStatementResult(nil)
 }
 
 // commitPlane writes a successfully tested configuration to plane.json.
-func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource) error {
+func (s *Store) commitPlane(loaded PlaneConfig, m *wire.Material, from statementSource) error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 
@@ -430,11 +430,11 @@ func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource
 
 	// An install may have replaced plane.json or removed a signer while the new configuration was being tested,
 	// so verify both again.
-	if now, err := s.decodePlane(PlaneFile); err != nil || *now != loaded {
+	if now, err := s.readPlaneFile(PlaneFile); err != nil || *now != loaded {
 		return errors.New("the stored configuration changed while the new one was being tested")
 	}
 
-	next, err := s.applyStatement(loaded, m)
+	next, err := s.verifiedConfigFrom(loaded, m)
 	if err != nil {
 		return err
 	}
@@ -448,7 +448,7 @@ func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource
 		if err != nil {
 			return err
 		}
-		if err := ReplaceFile(s.fs, PreviousPlaneFile, b); err != nil {
+		if err := ReplaceAndVerify(s.fs, PreviousPlaneFile, b); err != nil {
 			return err
 		}
 	}
@@ -458,9 +458,9 @@ func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource
 		return err
 	}
 
-	if err := ReplaceFile(s.fs, PlaneFile, b); err != nil {
-		// ReplaceFile may have failed after its rename. If the new configuration is on disk, use it despite the error.
-		if now, e := s.decodePlane(PlaneFile); e != nil || *now != next {
+	if err := ReplaceAndVerify(s.fs, PlaneFile, b); err != nil {
+		// ReplaceAndVerify may have failed after its rename. If the new configuration is on disk, use it despite the error.
+		if now, e := s.readPlaneFile(PlaneFile); e != nil || *now != next {
 			return err
 		}
 	}
@@ -471,34 +471,34 @@ func (s *Store) commitPlane(loaded Plane, m *wire.Material, from statementSource
 	}
 	s.plane = &next
 	s.mu.Unlock()
-	return s.unstage()
+	return s.removeNextPlaneFile()
 }
 
 // isPreviousURLWithOtherRoots reports whether a configuration has the previous plane's URL, but other roots.
-func (s *Store) isPreviousURLWithOtherRoots(next Plane) bool {
+func (s *Store) isPreviousURLWithOtherRoots(next PlaneConfig) bool {
 	previous := s.PreviousPlane()
 	return previous != nil && previous.URL == next.URL && previous.RootsPEM != next.RootsPEM
 }
 
-// dropStatement removes a staged statement.
-func (s *Store) dropStatement() error {
+// dropStagedStatement removes a staged statement.
+func (s *Store) dropStagedStatement() error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
-	return s.unstage()
+	return s.removeNextPlaneFile()
 }
 
-func (s *Store) unstage() error {
+func (s *Store) removeNextPlaneFile() error {
 	if err := errors.Join(s.fs.Remove(nextPlaneFile), s.fs.SyncDir()); err != nil {
 		return fmt.Errorf("cannot remove %s: %w", nextPlaneFile, err)
 	}
 	s.mu.Lock()
-	s.moves.mayBeStaged = false
+	s.statements.nextFileMayExist = false
 	s.mu.Unlock()
 	return nil
 }
 
 // PreviousPlane returns the plane configuration that the current one replaced, or nil.
-func (s *Store) PreviousPlane() *Plane {
+func (s *Store) PreviousPlane() *PlaneConfig {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.previousPlane
@@ -520,31 +520,31 @@ func (s *Store) TrustsPreviousPlane() bool {
 func (s *Store) skipForBackoff(kind string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.moves.skipsByKind[kind] == 0 {
+	if s.statements.skipsLeftByKind[kind] == 0 {
 		return false
 	}
-	s.moves.skipsByKind[kind]--
+	s.statements.skipsLeftByKind[kind]--
 	return true
 }
 
-// resetBackoff clears the failure count for the given kind of statement.
-func (s *Store) resetBackoff(kind string) {
+// resetStatementBackoff clears the failure count for the given kind of statement.
+func (s *Store) resetStatementBackoff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.moves.skipsByKind, kind)
-	delete(s.moves.failuresByKind, kind)
+	delete(s.statements.skipsLeftByKind, kind)
+	delete(s.statements.failuresByKind, kind)
 }
 
-// backOff records a failed trial. Statements of this kind are then skipped for 1 check-in after the first failure,
+// recordStatementFailure records a failed trial. Statements of this kind are then skipped for 1 check-in after the first failure,
 // 3 check-ins after the second, 7 after the third, and so on.
-func (s *Store) backOff(kind string) {
+func (s *Store) recordStatementFailure(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.moves.skipsByKind == nil {
-		s.moves.skipsByKind, s.moves.failuresByKind = map[string]int{}, map[string]int{}
+	if s.statements.skipsLeftByKind == nil {
+		s.statements.skipsLeftByKind, s.statements.failuresByKind = map[string]int{}, map[string]int{}
 	}
-	n := min(s.moves.failuresByKind[kind]+1, maxFailures)
-	s.moves.failuresByKind[kind], s.moves.skipsByKind[kind] = n, 1<<n-1
+	n := min(s.statements.failuresByKind[kind]+1, maxFailures)
+	s.statements.failuresByKind[kind], s.statements.skipsLeftByKind[kind] = n, 1<<n-1
 }
 
 // recordStatementResult records why a statement was not accepted, for the blocker statement_refused, and
@@ -552,9 +552,9 @@ func (s *Store) backOff(kind string) {
 func (s *Store) recordStatementResult(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.moves.rejection = ""
+	s.statements.lastRejection = ""
 	if err != nil {
-		s.moves.rejection = err.Error()
+		s.statements.lastRejection = err.Error()
 	}
 	return err
 }

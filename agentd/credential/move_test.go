@@ -85,7 +85,7 @@ func trusting(version int64, roots string, planes ...string) wire.Statement {
 // statements is a plane that distributes the given statements, by kind.
 type statements map[string]*wire.Material
 
-func (h statements) Material(_ context.Context, _ Credential, kind string, version int64) (*wire.Material, int64, error) {
+func (h statements) FetchMaterial(_ context.Context, _ Credential, kind string, version int64) (*wire.Material, int64, error) {
 	m := h[kind]
 	switch {
 	case m == nil:
@@ -123,7 +123,7 @@ func setSigners(d *disk, keys ...ssh.Signer) {
 	d.now[SignersFile], d.durable[SignersFile] = f, f
 }
 
-func works(context.Context, Plane, *wire.Material) error { return nil }
+func works(context.Context, PlaneConfig, *wire.Material) error { return nil }
 
 func wants(kind string, version int64) map[string]int64 { return map[string]int64{kind: version} }
 
@@ -134,11 +134,11 @@ func wants(kind string, version int64) map[string]int64 { return map[string]int6
 func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)
-	installed := Plane{URL: urlB, RootsPEM: retired + current}
-	if p, err := s.applyStatement(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
+	installed := PlaneConfig{URL: urlB, RootsPEM: retired + current}
+	if p, err := s.verifiedConfigFrom(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
 		t.Errorf("apply: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
 	}
-	if _, err := s.applyStatement(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOtherPlane {
+	if _, err := s.verifiedConfigFrom(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOtherPlane {
 		t.Errorf("a statement for another URL adds a root: %v", err)
 	}
 }
@@ -152,26 +152,26 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlC, urlA)),
 		wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA, urlB))}
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
-		moved, err := s.AdvancePlane(t.Context(), plane, c, wants(kind, 2), works)
+		moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(kind, 2), works)
 		if !moved || err != nil {
 			t.Fatalf("AdvancePlane: got kind %v, moved %v, error %v; want moved = true and no error", kind, moved, err)
 		}
 	}
 
-	p, _ := s.Plane()
-	if *p != (Plane{urlB, roots, 2, 2}) || s.Status().AppliedVersions[wire.MaterialTrust] != 2 || s.PreviousPlane().URL != urlB || s.PreviousPlane().TrustVersion != 0 {
+	p, _ := s.PlaneAndGate()
+	if *p != (PlaneConfig{urlB, roots, 2, 2}) || s.Status().StatementVersions[wire.MaterialTrust] != 2 || s.PreviousPlane().URL != urlB || s.PreviousPlane().TrustVersion != 0 {
 		t.Fatalf("%+v, before %+v", p, s.PreviousPlane())
 	}
 
 	// A version that the machine already has is not fetched again.
-	if moved, err := s.AdvancePlane(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
+	if moved, err := s.ApplyWantedStatement(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 
 	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
 	// the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, urlB, urlB))
-	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
+	if moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 }
@@ -217,14 +217,14 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			before := d.now[PlaneFile].data
 			c, _ := s.CredentialToPresent()
 			kind := m.Kind
-			moved, err := s.AdvancePlane(t.Context(), statements{kind: m},
-				c, wants(kind, max(m.Version, 1)), func(context.Context, Plane, *wire.Material) error {
+			moved, err := s.ApplyWantedStatement(t.Context(), statements{kind: m},
+				c, wants(kind, max(m.Version, 1)), func(context.Context, PlaneConfig, *wire.Material) error {
 					t.Error("it was tried")
 					return nil
 				})
 
-			if name == "older" { // the plane cannot ask for version 0, so the test calls s.tryStatement directly
-				moved, err = s.tryStatement(t.Context(), m, works, currentPlane)
+			if name == "older" { // the plane cannot ask for version 0, so the test calls s.stageAndTestStatement directly
+				moved, err = s.stageAndTestStatement(t.Context(), m, works, currentPlane)
 			}
 			if moved || err == nil || s.Status().StatementRejection == "" || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
 				t.Fatalf("moved %t, error %v, %q, plane.json %s", moved, err, s.Status().StatementRejection, d.now[PlaneFile].data)
@@ -236,7 +236,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		s, d := movable(t, dana)
 		c, _ := s.CredentialToPresent()
 		d.now[SignersFile].data = `command="id" ` + d.now[SignersFile].data
-		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
+		if moved, err := s.ApplyWantedStatement(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and an error", moved, err)
 		}
 	})
@@ -245,12 +245,12 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		s, d := movable(t, dana)
 		c, _ := s.CredentialToPresent()
 		setSigners(d, gone)
-		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)},
+		if moved, err := s.ApplyWantedStatement(t.Context(), statements{wire.MaterialURL: sign(good)},
 			c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)
-		if moved, err := s.tryStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
+		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
@@ -258,11 +258,11 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
 		for _, st := range []wire.Statement{good, movedTo(3, urlA, urlA, urlB)} {
-			if moved, err := s.tryStatement(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
+			if moved, err := s.stageAndTestStatement(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
-		if moved, err := s.tryStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errStatementNotNewer) {
+		if moved, err := s.stageAndTestStatement(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errStatementNotNewer) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errOlder", moved, err)
 		}
 	})
@@ -281,7 +281,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 
 	tried := 0
 	for range 100 {
-		moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), func(context.Context, Plane, *wire.Material) error {
+		moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 2), func(context.Context, PlaneConfig, *wire.Material) error {
 			tried++
 			return dead
 		})
@@ -298,10 +298,10 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	}
 
 	// When the plane no longer asks for a new version, no problem is reported.
-	if _, err := s.AdvancePlane(t.Context(), plane, c, nil, works); err != nil || s.Status().StatementRejection != "" {
+	if _, err := s.ApplyWantedStatement(t.Context(), plane, c, nil, works); err != nil || s.Status().StatementRejection != "" {
 		t.Fatalf("AdvancePlane: got error %v, %v; want no error and no refusal", err, s.Status())
 	}
-	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
+	if moved, err := s.ApplyWantedStatement(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 
@@ -311,18 +311,18 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 		t.Fatalf("previous plane: got %+v, want the first URL", s.PreviousPlane())
 	}
 
-	unreachable := func(context.Context, Plane, *wire.Material) error { return errors.New("unreachable") }
-	if moved, err := s.SeekStatement(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
+	unreachable := func(context.Context, PlaneConfig, *wire.Material) error { return errors.New("unreachable") }
+	if moved, err := s.ApplyNewerStatement(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
 		t.Fatalf("moved %t, %v", moved, err)
 	}
 
-	if moved, err := s.SeekStatement(t.Context(), plane, works); !moved || err != nil {
+	if moved, err := s.ApplyNewerStatement(t.Context(), plane, works); !moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
-	if p, _ := s.Plane(); *p != (Plane{urlA, "system", 3, 0}) {
+	if p, _ := s.PlaneAndGate(); *p != (PlaneConfig{urlA, "system", 3, 0}) {
 		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
 	}
-	if moved, err := s.SeekStatement(t.Context(), plane, works); moved || err != nil {
+	if moved, err := s.ApplyNewerStatement(t.Context(), plane, works); moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 }
@@ -337,12 +337,12 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 		for _, own := range []bool{false, true} {
 			s, d := movable(t, dana)
 			if own {
-				if _, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA)), works, currentPlane); err != nil {
+				if _, err := s.stageAndTestStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA)), works, currentPlane); err != nil {
 					t.Fatal(err)
 				}
 			}
 
-			if moved, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.stageAndTestStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
@@ -367,7 +367,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		s, d := movable(t, dana)
 		for i, root := range roots {
-			if moved, err := s.tryStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.stageAndTestStatement(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
@@ -398,7 +398,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 		// answered contains the installed configuration, and each configuration that worked when the machine tested
 		// it.
 		answered := map[[2]string]bool{}
-		p, _ := s.Plane()
+		p, _ := s.PlaneAndGate()
 		answered[[2]string{p.URL, p.RootsPEM}] = true
 
 		rightful := map[string]bool{} // the statements that the machine is allowed to try
@@ -417,7 +417,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				}
 
 				img := &disk{now: m}
-				got, err := (&Store{fs: img}).decodePlane(PlaneFile)
+				got, err := (&Store{fs: img}).readPlaneFile(PlaneFile)
 				if err != nil || !answered[[2]string{got.URL, got.RootsPEM}] ||
 					got.URLVersion > 0 && said[wire.MaterialURL][got.URLVersion] != got.URL ||
 					got.TrustVersion > 0 && said[wire.MaterialTrust][got.TrustVersion] != got.RootsPEM {
@@ -430,7 +430,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 			}
 		}
 
-		try := func(_ context.Context, next Plane, m *wire.Material) error {
+		try := func(_ context.Context, next PlaneConfig, m *wire.Material) error {
 			if !rightful[m.Value] {
 				r.Fatalf("%s was tried", m.Value)
 			}
@@ -463,7 +463,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 
 				d.crashIn = 0
 				check()
-				if now, _ := s.Plane(); now == nil {
+				if now, _ := s.PlaneAndGate(); now == nil {
 					r.Fatal("the machine knows no plane")
 				} else {
 					loaded = *now
@@ -512,11 +512,11 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					want[k] = m.Version
 				}
 				c, _ := s.CredentialToPresent()
-				run(func() error { _, err := s.AdvancePlane(context.Background(), plane, c, want, try); return err })
+				run(func() error { _, err := s.ApplyWantedStatement(context.Background(), plane, c, want, try); return err })
 			},
 			"seek": func(r *rapid.T) {
 				d.crashIn = rapid.IntRange(0, 40).Draw(r, "crash")
-				run(func() error { _, err := s.SeekStatement(context.Background(), plane, try); return err })
+				run(func() error { _, err := s.ApplyNewerStatement(context.Background(), plane, try); return err })
 			},
 			"place": func(r *rapid.T) {
 				u := rapid.SampledFrom(urls).Draw(r, "place")
@@ -535,15 +535,15 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 func FuzzApply(f *testing.F) {
 	dana := signer(f)
 	s, _ := movable(f, dana)
-	p, _ := s.Plane()
+	p, _ := s.PlaneAndGate()
 	good := signed(f, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))
 	f.Add(good.Value, good.Signature, good.Kind, good.Version)
 	f.Add("{}", "", "trust", int64(1))
 
 	f.Fuzz(func(t *testing.T, value, signature, kind string, version int64) {
 		m := &wire.Material{Kind: kind, Version: version, Value: value, Signature: signature}
-		next, err := s.applyStatement(*p, m)
-		if err == nil && (value != good.Value || next != (Plane{urlB, "system", 2, 0})) {
+		next, err := s.verifiedConfigFrom(*p, m)
+		if err == nil && (value != good.Value || next != (PlaneConfig{urlB, "system", 2, 0})) {
 			t.Errorf("%q was accepted and led to %+v", value, next)
 		}
 		if _, e := wire.ParseStatement([]byte(value)); e == nil && !json.Valid([]byte(value)) {
@@ -557,7 +557,7 @@ func TestTrialUsesOtherCredentialsUnlessPresentedOneWorks(t *testing.T) { // R26
 	want := func(when string, generations ...int64) {
 		t.Helper()
 		var got []int64
-		for _, c := range s.Candidates() {
+		for _, c := range s.CredentialsToTry() {
 			got = append(got, c.Generation)
 		}
 		if !slices.Equal(got, generations) {
@@ -570,6 +570,6 @@ func TestTrialUsesOtherCredentialsUnlessPresentedOneWorks(t *testing.T) { // R26
 	want("after an accepted check", c.Generation)
 	s.MarkRefused(c, wire.CodeUnauthorized)
 	want("after a refusal", c.Generation-1, c.Generation)
-	s.MarkCertificateAccepted(c.Machine, c.Generation, "key", time.Now())
+	s.MarkCertificateAccepted(c.MachineID, c.Generation, "key", time.Now())
 	want("after a check with a certificate", c.Generation-1, c.Generation)
 }

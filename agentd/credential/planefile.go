@@ -21,13 +21,13 @@ type planeFile struct {
 	TrustVersion int64  `json:"trust_version,omitempty"`
 }
 
-func encodePlane(p Plane) ([]byte, error) {
+func encodePlane(p PlaneConfig) ([]byte, error) {
 	b, err := json.MarshalIndent(planeFile(p), "", "  ")
 	return append(b, '\n'), err
 }
 
-// decodePlane reads a file with the plane's URL and trust roots, such as plane.json.
-func (s *Store) decodePlane(name string) (*Plane, error) {
+// readPlaneFile reads a file with the plane's URL and trust roots, such as plane.json.
+func (s *Store) readPlaneFile(name string) (*PlaneConfig, error) {
 	b, err := s.fs.Read(name)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (s *Store) decodePlane(name string) (*Plane, error) {
 	return parsePlane(b)
 }
 
-func parsePlane(b []byte) (*Plane, error) {
+func parsePlane(b []byte) (*PlaneConfig, error) {
 	var p planeFile
 	if err := json.Unmarshal(bytes.TrimSpace(b), &p); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func parsePlane(b []byte) (*Plane, error) {
 	if err := checkPlane(wire.CredentialPlane(p)); err != nil {
 		return nil, err
 	}
-	out := Plane(p)
+	out := PlaneConfig(p)
 	return &out, nil
 }
 
@@ -60,7 +60,7 @@ type previousPlaneDoc struct {
 }
 
 // readPreviousPlane reads plane.previous. If the file is missing or damaged, p is nil.
-func (s *Store) readPreviousPlane() (p *Plane, replacedAt time.Time) {
+func (s *Store) readPreviousPlane() (p *PlaneConfig, replacedAt time.Time) {
 	b, err := s.fs.Read(PreviousPlaneFile)
 	if err != nil {
 		return nil, time.Time{}
@@ -72,20 +72,20 @@ func (s *Store) readPreviousPlane() (p *Plane, replacedAt time.Time) {
 	return p, f.ReplacedAt
 }
 
-// readPlane reads the plane's URL and roots, and the gate token. It returns unread=true if a system
+// readPlaneAndGate reads the plane's URL and roots, and the gate token. It returns unread=true if a system
 // error prevented reading a file, for example because no file descriptor was free.
-func (s *Store) readPlane() (p *Plane, gate gateState, problem string, unread bool) {
-	p, err := s.decodePlane(PlaneFile)
+func (s *Store) readPlaneAndGate() (p *PlaneConfig, gate gateTokenState, problem string, unread bool) {
+	p, err := s.readPlaneFile(PlaneFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, gateState{}, "", false
+		return nil, gateTokenState{}, "", false
 	}
 
 	var errno syscall.Errno
 	if err != nil {
-		return nil, gateState{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
+		return nil, gateTokenState{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
 	}
 
-	if gate, err = s.readGate(); err != nil {
+	if gate, err = s.readGateTokens(); err != nil {
 		return p, gate, fmt.Sprintf("%s: %v", GateFile, err), errors.As(err, &errno)
 	}
 
@@ -95,10 +95,10 @@ func (s *Store) readPlane() (p *Plane, gate gateState, problem string, unread bo
 // clockSlack allows for the difference between the clocks of a signer and the machine.
 const clockSlack = time.Hour
 
-// missedAtPreviousURL reports whether st changes the roots, and was signed for the machine's previous URL before the
+// isMissedRootsStatement reports whether st changes the roots, and was signed for the machine's previous URL before the
 // machine moved on to p. Such a statement cannot name the later URL. A machine that takes the URL first, for example
 // because its trial of the roots has failed once, would otherwise refuse the roots for ever.
-func (s *Store) missedAtPreviousURL(p Plane, st *wire.Statement) bool {
+func (s *Store) isMissedRootsStatement(p PlaneConfig, st *wire.Statement) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.Kind != wire.MaterialTrust || s.previousPlane == nil || s.previousPlane.RootsPEM != p.RootsPEM {
@@ -108,10 +108,10 @@ func (s *Store) missedAtPreviousURL(p Plane, st *wire.Statement) bool {
 	return signedBefore && slices.Contains(st.Planes, canonicalURL(s.previousPlane.URL))
 }
 
-// Repoint replaces the plane's URL and roots, and keeps the credential. It is for an installer, whose word counts as
+// ReplaceURLAndRoots replaces the plane's URL and roots, and keeps the credential. It is for an installer, whose word counts as
 // much as a signed statement. The versions stay, so that no older statement becomes acceptable again.
-func (s *Store) Repoint(url, rootsPEM string) error {
-	next := Plane{URL: url, RootsPEM: rootsPEM}
+func (s *Store) ReplaceURLAndRoots(url, rootsPEM string) error {
+	next := PlaneConfig{URL: url, RootsPEM: rootsPEM}
 	if err := checkPlane(wire.CredentialPlane(next)); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (s *Store) Repoint(url, rootsPEM string) error {
 	defer unlock()
 	defer s.reload()
 
-	if old, err := s.decodePlane(PlaneFile); err == nil {
+	if old, err := s.readPlaneFile(PlaneFile); err == nil {
 		next.URLVersion, next.TrustVersion = old.URLVersion, old.TrustVersion
 	}
 
@@ -139,5 +139,5 @@ func (s *Store) Repoint(url, rootsPEM string) error {
 		return err
 	}
 
-	return ReplaceFile(s.fs, PlaneFile, b)
+	return ReplaceAndVerify(s.fs, PlaneFile, b)
 }

@@ -12,7 +12,7 @@ import (
 func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if err := ReplaceFile(Dir(dir), "credential", []byte("secret")); err != nil {
+		if err := ReplaceAndVerify(Dir(dir), "credential", []byte("secret")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/credential")
@@ -21,7 +21,7 @@ func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
 
 func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 	doc := testDoc()
-	staged := &Credential{Machine: doc.Machine, Generation: 2, Secret: secret.New("fm_")}
+	staged := &Credential{MachineID: doc.Machine, Generation: 2, Secret: secret.New("fm_")}
 	for _, c := range []struct {
 		name string
 		step func(s *Store) error
@@ -32,12 +32,12 @@ func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 			return err
 		}},
 		{"promote", func(s *Store) error {
-			err := ReplaceFile(s.fs, NextFile, encode(staged))
+			err := ReplaceAndVerify(s.fs, NextFile, encode(staged))
 			s.Reload()
-			return errors.Join(err, s.promote(s.loaded, s.damageBySlot))
+			return errors.Join(err, s.promoteNext(s.credentialBySlot, s.damageBySlot))
 		}},
-		{"keep a copy", func(s *Store) error { return s.copyCurrent(lasting, s.loaded[current], s.damageBySlot) }},
-		{"move aside", func(s *Store) error { return s.archiveReplaced(s.loaded, s.damageBySlot) }},
+		{"keep a copy", func(s *Store) error { return s.copyCurrentToSlot(lasting, s.credentialBySlot[current], s.damageBySlot) }},
+		{"move aside", func(s *Store) error { return s.archiveReplaced(s.credentialBySlot, s.damageBySlot) }},
 		{"return after a deletion", (*Store).ClearRevoked},
 		{"install after a deletion", func(s *Store) error {
 			markErr := s.MarkRevoked(time.Now())
@@ -45,12 +45,12 @@ func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
 			return errors.Join(markErr, err)
 		}},
 		{"keep a gate token", func(s *Store) error {
-			s.gates.next = gateOf(2)
-			s.gates.nextAccepted = true
-			return s.promoteGate()
+			s.gateTokens.next = gateOf(2)
+			s.gateTokens.nextAccepted = true
+			return s.promoteGateIfAccepted()
 		}},
 		{"drop a gate token", (*Store).dropNextGate},
-		{"drop a URL", (*Store).unstage},
+		{"drop a URL", (*Store).removeNextPlaneFile},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := newDisk()

@@ -24,7 +24,7 @@ func (g garbling) Read(name string) ([]byte, error) {
 
 func TestReplaceReadsFileBack(t *testing.T) { // R21
 	for garbled, want := range map[string]bool{"other": true, "file.tmp": false, "file": false} {
-		if err := ReplaceFile(garbling{newDisk(), garbled}, "file", []byte("new")); (err == nil) != want {
+		if err := ReplaceAndVerify(garbling{newDisk(), garbled}, "file", []byte("new")); (err == nil) != want {
 			t.Errorf("%s is garbled: got %v", garbled, err)
 		}
 	}
@@ -32,7 +32,7 @@ func TestReplaceReadsFileBack(t *testing.T) { // R21
 
 func TestCredentialFileIsPrivate(t *testing.T) { // R1
 	dir := Dir(t.TempDir())
-	if err := ReplaceFile(dir, CurrentFile, []byte("secret")); err != nil {
+	if err := ReplaceAndVerify(dir, CurrentFile, []byte("secret")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -51,11 +51,11 @@ func TestDamagedCredentialIsRecognized(t *testing.T) { // R21
 	for name, damage := range map[string]func(*credentialFile){
 		"intact":     func(*credentialFile) {},
 		"secret":     func(f *credentialFile) { f.Secret = "fm_b" },
-		"machine":    func(f *credentialFile) { f.Machine = "x" },
+		"machine":    func(f *credentialFile) { f.MachineID = "x" },
 		"generation": func(f *credentialFile) { f.Generation = 0 },
 		"schema":     func(f *credentialFile) { f.Schema = "x" },
 	} {
-		f := credentialFile{Schema: fileSchema, Machine: wire.NewMachineID(), Generation: 1, Secret: "fm_a", Digest: secret.FromString("fm_a").Digest().Hex()}
+		f := credentialFile{Schema: fileSchema, MachineID: wire.NewMachineID(), Generation: 1, Secret: "fm_a", SecretDigest: secret.FromString("fm_a").Digest().Hex()}
 		damage(&f)
 		text, _ := json.Marshal(f)
 		if got := IsCredentialFile(text); got != (name == "intact") {
@@ -67,11 +67,11 @@ func TestDamagedCredentialIsRecognized(t *testing.T) { // R21
 func TestBehindPresentsNewerCredentialIfThereIsOne(t *testing.T) { // R22
 	for want, staged := range map[slot]*Credential{current: nil, next: {Generation: 3}} {
 		s := &Store{slotToPresent: current}
-		s.loaded[current] = &Credential{Generation: 2, Secret: secret.New("fm_")}
-		s.loaded[next] = staged
-		s.MarkRefused(*s.loaded[current], wire.CodeBehind)
-		if s.slotToPresent != want || s.loaded[current] == nil || (s.state == wire.CredentialBehind) != (staged == nil) {
-			t.Errorf("got slot %d, state %q; want slot %d", s.slotToPresent, s.state, want)
+		s.credentialBySlot[current] = &Credential{Generation: 2, Secret: secret.New("fm_")}
+		s.credentialBySlot[next] = staged
+		s.MarkRefused(*s.credentialBySlot[current], wire.CodeBehind)
+		if s.slotToPresent != want || s.credentialBySlot[current] == nil || (s.credentialState == wire.CredentialBehind) != (staged == nil) {
+			t.Errorf("got slot %d, state %q; want slot %d", s.slotToPresent, s.credentialState, want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestRestoredPlaneStaysPreviousUntilItsOriginalLimit(t *testing.T) { // R26
 				s, d := movable(t, dana)
 				rotate := func(version int64, roots string, from statementSource) {
 					plane := statements{wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(version, roots, urlA))}
-					if moved, err := s.seekStatementAt(t.Context(), plane, works, from); !moved {
+					if moved, err := s.applyStatementFrom(t.Context(), plane, works, from); !moved {
 						t.Fatalf("version %d was not applied: %v", version, err)
 					}
 				}

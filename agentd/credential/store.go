@@ -17,15 +17,15 @@ import (
 
 // Names of files in the data directory.
 const (
-	CurrentFile  = "credential"
-	NextFile     = "credential.next"
-	PreviousFile = "credential.previous"
-	LastingFile  = "credential.lasting"
-	PlaneFile    = "plane.json"
-	GateFile     = "gate"
-	recordFile   = "row.json"
-	revokedFile  = "revoked"
-	ReplacedFile = "credential.replaced"
+	CurrentFile    = "credential"
+	NextFile       = "credential.next"
+	PreviousFile   = "credential.previous"
+	LastingFile    = "credential.lasting"
+	PlaneFile      = "plane.json"
+	GateFile       = "gate"
+	acceptanceFile = "row.json"
+	revokedFile    = "revoked"
+	ReplacedFile   = "credential.replaced"
 )
 
 type slot int
@@ -41,8 +41,8 @@ const (
 
 var fileNames = [numSlots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
 
-// Plane is the URL of the plane and the trust roots for its certificate.
-type Plane struct {
+// PlaneConfig is the URL of the plane and the trust roots for its certificate.
+type PlaneConfig struct {
 	URL      string
 	RootsPEM string // certificates in PEM, or "system" for the system's roots
 	// URLVersion and TrustVersion are the versions of the signed statements that set URL and RootsPEM. A
@@ -51,32 +51,32 @@ type Plane struct {
 	TrustVersion int64
 }
 
-// Record is the machine record as the plane last confirmed it. It survives a restart, so that a client on the
+// Acceptance is the machine record as the plane last confirmed it. It survives a restart, so that a client on the
 // data path can still identify the machine while the plane is down (R5).
-type Record struct {
-	Machine    string    `json:"machine"`
-	Generation int64     `json:"generation"`
-	At         time.Time `json:"at"`
-	// Since is when the plane first accepted the credential that the Generation and Key fields identify. Key is
+type Acceptance struct {
+	MachineID            string    `json:"machine"`
+	CredentialGeneration int64     `json:"generation"`
+	ConfirmedAt          time.Time `json:"at"`
+	// AcceptedSince is when the plane first accepted the credential that CredentialGeneration and CertKeyID identify. CertKeyID is
 	// the client certificate's key ID, or "" for a bearer token.
-	Since time.Time `json:"since,omitzero"`
-	Key   string    `json:"key,omitempty"`
-	// NoLab is true if the machine is known not to be in a test lab (see Store.InTestLab).
+	AcceptedSince time.Time `json:"since,omitzero"`
+	CertKeyID     string    `json:"key,omitempty"`
+	// NoLab is true if the machine is known not to be in a test lab (see Store.UpdateTestLabMode).
 	NoLab bool `json:"no_lab,omitempty"`
 }
 
-// recordInterval is the maximum age of the machine record on disk. Each write costs ext4 about 120 kB, and
+// acceptanceSaveInterval is the maximum age of the acceptance on disk. Each write costs ext4 about 120 kB, and
 // an idle machine should write less than 1 MB a day (R45).
-const recordInterval = 12 * time.Hour
+const acceptanceSaveInterval = 12 * time.Hour
 
 // Rotator sends the digest of the machine's next secret to the plane, authenticating with c. If the plane
 // refuses c as outdated (wire.CodeBehind), the error's Behind method returns true.
 type Rotator interface {
-	Rotate(ctx context.Context, c Credential, req wire.RotateRequest) error
+	RegisterNextSecret(ctx context.Context, c Credential, req wire.RotateRequest) error
 }
 
-// Behind is implemented by errors that can report that the presented credential has been superseded.
-type Behind interface{ Behind() bool }
+// BehindError is implemented by errors that can report that the presented credential has been superseded.
+type BehindError interface{ IsCredentialBehind() bool }
 
 // Store holds a machine's credential. It is safe for concurrent use. Disk access is serialized.
 type Store struct {
@@ -84,26 +84,26 @@ type Store struct {
 	ioMu sync.Mutex // serializes disk access; never held during a network request
 	// needsDirSync means that the directory has changes that a power cut could undo. It is guarded by s.ioMu.
 	needsDirSync       bool
-	restoredFromMemory atomic.Bool // see TakeRestoredFlag
+	restoredFromMemory atomic.Bool // see TakeRestoredFromMemory
 
-	mu              sync.Mutex // guards the in-memory state; never held during disk access
-	loaded          [numSlots]*Credential
-	damageBySlot    [numSlots]string
-	diskErr         error // why a file could not be read or synced
-	slotToPresent   slot
-	accepted        *Credential // the credential that the plane accepted last
-	plane           *Plane
-	previousPlane   *Plane    // see PreviousPlane
-	planeReplacedAt time.Time // when previousPlane was replaced
-	gates           gateState
-	moves           moveState
-	planeErr        string
-	record          *Record
-	savedRecord     Record
-	notInTestLab    bool    // see InTestLab
-	revokedRecord   *Record // set if the plane has deleted this machine; its At field says when agentd recorded that
-	state           string
-	writeProblem    string // why the last write failed
+	mu               sync.Mutex // guards the in-memory state; never held during disk access
+	credentialBySlot [numSlots]*Credential
+	damageBySlot     [numSlots]string
+	diskErr          error // why a file could not be read or synced
+	slotToPresent    slot
+	lastAccepted     *Credential // the credential that the plane accepted last
+	plane            *PlaneConfig
+	previousPlane    *PlaneConfig // see PreviousPlane
+	planeReplacedAt  time.Time    // when previousPlane was replaced
+	gateTokens       gateTokenState
+	statements       statementAttempts
+	planeFileProblem string
+	acceptance       *Acceptance
+	savedAcceptance  Acceptance
+	notInTestLab     bool        // see UpdateTestLabMode
+	revocation       *Acceptance // set if the plane has deleted this machine; its ConfirmedAt field says when agentd recorded that
+	credentialState  string
+	writeProblem     string // why the last write failed
 }
 
 // Open reads the files. It never fails: Status reports a file that cannot be read,
@@ -129,7 +129,7 @@ func (s *Store) reload() (lost *Credential) {
 	var damaged [numSlots]string
 
 	s.mu.Lock()
-	had := s.loaded
+	had := s.credentialBySlot
 	s.mu.Unlock()
 
 	var blocked error
@@ -160,7 +160,7 @@ func (s *Store) reload() (lost *Credential) {
 				continue
 			}
 			isLater := o.Generation > c.Generation // only the next credential may be
-			if o.Machine != c.Machine || isLater != (i == next) {
+			if o.MachineID != c.MachineID || isLater != (i == next) {
 				damaged[i], loaded[i] = fileNames[i]+": its machine ID or generation does not match the file "+CurrentFile, nil
 			}
 		}
@@ -180,16 +180,16 @@ func (s *Store) reload() (lost *Credential) {
 		}
 	}
 
-	plane, gates, planeErr, unread := s.readPlane()
+	plane, gates, planeErr, unread := s.readPlaneAndGate()
 	former, replacedAt := s.readPreviousPlane()
-	var record *Record
+	var record *Acceptance
 
-	var r Record
-	if s.readJSON(recordFile, &r) == nil && wire.IsMachineID(r.Machine) {
+	var r Acceptance
+	if s.readJSON(acceptanceFile, &r) == nil && wire.IsMachineID(r.MachineID) {
 		record = &r
 	}
 
-	var mark Record
+	var mark Acceptance
 	deleted := s.readJSON(revokedFile, &mark) == nil
 
 	s.mu.Lock()
@@ -200,34 +200,34 @@ func (s *Store) reload() (lost *Credential) {
 		loaded[in] = lost
 	}
 
-	same := s.loaded[s.slotToPresent].equal(loaded[s.slotToPresent])
-	s.loaded = loaded
+	same := s.credentialBySlot[s.slotToPresent].equal(loaded[s.slotToPresent])
+	s.credentialBySlot = loaded
 	s.damageBySlot = damaged
 	s.diskErr = blocked
-	s.planeErr = planeErr
+	s.planeFileProblem = planeErr
 	if !unread { // keep the old values if a file could not be read
 		s.plane, s.previousPlane, s.planeReplacedAt = plane, former, replacedAt
-		s.gates.updateFromDisk(gates)
+		s.gateTokens.updateFromDisk(gates)
 	}
 
-	s.moves.mayBeStaged = true // plane.next may exist; resumeMove finds out
-	machine := s.machineLocked()
-	s.revokedRecord = nil
-	if deleted && (machine == "" || mark.Machine == machine) {
-		s.revokedRecord = &mark
+	s.statements.nextFileMayExist = true // plane.next may exist; resumeStagedStatement finds out
+	machine := s.machineIDLocked()
+	s.revocation = nil
+	if deleted && (machine == "" || mark.MachineID == machine) {
+		s.revocation = &mark
 	}
 
-	if s.record == nil || s.record.Machine != machine {
-		s.record, s.notInTestLab = nil, false
-		if record != nil && record.Machine == machine {
-			s.record, s.savedRecord, s.notInTestLab = record, *record, record.NoLab
+	if s.acceptance == nil || s.acceptance.MachineID != machine {
+		s.acceptance, s.notInTestLab = nil, false
+		if record != nil && record.MachineID == machine {
+			s.acceptance, s.savedAcceptance, s.notInTestLab = record, *record, record.NoLab
 		}
 	}
 
 	if !same {
 		s.slotToPresent = next
-		s.state = ""
-		s.accepted = nil
+		s.credentialState = ""
+		s.lastAccepted = nil
 	}
 
 	return lost
@@ -236,17 +236,17 @@ func (s *Store) reload() (lost *Credential) {
 // findLostLocked returns a credential that has disappeared from the disk without being replaced, or nil. It
 // considers only the staged credential, which may already have been presented, and the last accepted one.
 func (s *Store) findLostLocked(disk [numSlots]*Credential) (*Credential, slot) {
-	if n := s.loaded[next]; n != nil && disk[next] == nil && s.loaded[current].equal(disk[current]) {
+	if n := s.credentialBySlot[next]; n != nil && disk[next] == nil && s.credentialBySlot[current].equal(disk[current]) {
 		return n, next
 	}
 
-	acc := s.accepted
-	if acc == nil || !acc.equal(s.loaded[s.slotToPresent]) || disk[current] != nil {
+	acc := s.lastAccepted
+	if acc == nil || !acc.equal(s.credentialBySlot[s.slotToPresent]) || disk[current] != nil {
 		return nil, 0
 	}
 
 	for _, c := range disk[:lasting] {
-		if c != nil && (c.Machine != acc.Machine || c.Generation >= acc.Generation) {
+		if c != nil && (c.MachineID != acc.MachineID || c.Generation >= acc.Generation) {
 			return nil, 0
 		}
 	}
@@ -262,28 +262,28 @@ func (s *Store) readJSON(name string, v any) error {
 	return json.Unmarshal(b, v)
 }
 
-// Machine returns the machine ID in the credential, or "".
-func (s *Store) Machine() string {
+// MachineID returns the machine ID in the credential, or "".
+func (s *Store) MachineID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.machineLocked()
+	return s.machineIDLocked()
 }
 
-func (s *Store) machineLocked() string {
+func (s *Store) machineIDLocked() string {
 	for _, i := range []slot{current, next, previous, lasting} {
-		if c := s.loaded[i]; c != nil {
-			return c.Machine
+		if c := s.credentialBySlot[i]; c != nil {
+			return c.MachineID
 		}
 	}
 	return ""
 }
 
-// Plane returns the plane's URL and roots, and the gate token to present. Each is
+// PlaneAndGate returns the plane's URL and roots, and the gate token to present. Each is
 // nil if there is none.
-func (s *Store) Plane() (*Plane, *wire.CredentialGate) {
+func (s *Store) PlaneAndGate() (*PlaneConfig, *wire.CredentialGate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.plane, s.gates.tokenToPresent()
+	return s.plane, s.gateTokens.tokenToPresent()
 }
 
 // CredentialToPresent returns the credential with which the machine should authenticate next.
@@ -291,7 +291,7 @@ func (s *Store) CredentialToPresent() (Credential, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for range numSlots {
-		if c := s.loaded[s.slotToPresent]; c != nil {
+		if c := s.credentialBySlot[s.slotToPresent]; c != nil {
 			return *c, true
 		}
 		s.slotToPresent = (s.slotToPresent + 1) % numSlots
@@ -299,10 +299,10 @@ func (s *Store) CredentialToPresent() (Credential, bool) {
 	return Credential{}, false
 }
 
-// InTestLab reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
+// UpdateTestLabMode reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
 // `testFloor` says whether the plane's latest answer allowed them. It returns true only if every answer since
 // the install did, so a compromised plane cannot switch an ordinary machine to lab mode.
-func (s *Store) InTestLab(testFloor bool) bool {
+func (s *Store) UpdateTestLabMode(testFloor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.notInTestLab = s.notInTestLab || !testFloor
@@ -313,8 +313,8 @@ func (s *Store) InTestLab(testFloor bool) bool {
 func (s *Store) MarkAccepted(c Credential, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.accepted = &c
-	s.setRecordLocked(Record{Machine: c.Machine, Generation: c.Generation, At: at})
+	s.lastAccepted = &c
+	s.setAcceptanceLocked(Acceptance{MachineID: c.MachineID, CredentialGeneration: c.Generation, ConfirmedAt: at})
 }
 
 // MarkCertificateAccepted records that the plane accepted the client certificate for the given key. `generation` is the bearer
@@ -323,37 +323,39 @@ func (s *Store) MarkAccepted(c Credential, at time.Time) {
 func (s *Store) MarkCertificateAccepted(machine string, generation int64, key string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.setRecordLocked(Record{Machine: machine, Generation: generation, Key: key, At: at})
-	s.accepted = nil
-	for _, c := range s.loaded {
-		if c != nil && c.Machine == machine && c.Generation == generation {
-			s.accepted = c
+	s.setAcceptanceLocked(Acceptance{MachineID: machine, CredentialGeneration: generation, CertKeyID: key, ConfirmedAt: at})
+	s.lastAccepted = nil
+	for _, c := range s.credentialBySlot {
+		if c != nil && c.MachineID == machine && c.Generation == generation {
+			s.lastAccepted = c
 		}
 	}
 }
 
-// setRecordLocked replaces the machine record with r, after filling in r.Since and r.NoLab.
-func (s *Store) setRecordLocked(r Record) {
-	r.NoLab, r.Since = s.notInTestLab, r.At
-	old := s.record
-	sameCredential := old != nil && old.Machine == r.Machine && old.Generation == r.Generation && old.Key == r.Key
-	if sameCredential && !old.Since.IsZero() && old.Since.Before(r.At) {
-		r.Since = old.Since
+// setAcceptanceLocked replaces the stored acceptance with r, after filling in r.Since and r.NoLab.
+func (s *Store) setAcceptanceLocked(r Acceptance) {
+	r.NoLab, r.AcceptedSince = s.notInTestLab, r.ConfirmedAt
+	old := s.acceptance
+	sameCredential := old != nil && old.MachineID == r.MachineID && old.CredentialGeneration == r.CredentialGeneration && old.CertKeyID == r.CertKeyID
+	if sameCredential && !old.AcceptedSince.IsZero() && old.AcceptedSince.Before(r.ConfirmedAt) {
+		r.AcceptedSince = old.AcceptedSince
 	}
-	s.state, s.record = wire.CredentialOK, &r
+	s.credentialState, s.acceptance = wire.CredentialOK, &r
 }
 
 // lastingAge is how long the plane must have accepted a credential before the machine copies it to
 // credential.lasting.
 const lastingAge = 24 * time.Hour
 
-func (r *Record) isLasting() bool { return r != nil && r.At.Sub(r.Since) >= lastingAge }
+func (r *Acceptance) isAcceptedForDay() bool {
+	return r != nil && r.ConfirmedAt.Sub(r.AcceptedSince) >= lastingAge
+}
 
-// IsLasting reports whether the plane has been accepting the machine's current generation and key for at least a day.
-func (s *Store) IsLasting() bool {
+// IsAcceptedForDay reports whether the plane has been accepting the machine's current generation and key for at least a day.
+func (s *Store) IsAcceptedForDay() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.record.isLasting()
+	return s.acceptance.isAcceptedForDay()
 }
 
 // MarkRefused records that the plane refused c. The code is wire.CodeUnauthorized,
@@ -362,23 +364,23 @@ func (s *Store) MarkRefused(c Credential, code string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !c.equal(s.loaded[s.slotToPresent]) {
+	if !c.equal(s.credentialBySlot[s.slotToPresent]) {
 		return // c is no longer the presented credential, because the files have changed
 	}
 
-	s.accepted = nil // a refusal overrides any earlier acceptance
+	s.lastAccepted = nil // a refusal overrides any earlier acceptance
 	switch code {
 	case wire.CodeUnauthorized:
-		s.state = wire.CredentialUnauthorized
+		s.credentialState = wire.CredentialUnauthorized
 		s.slotToPresent = (s.slotToPresent + 1) % numSlots
 	case wire.CodeBehind:
 		for _, i := range []slot{next, current} { // the newest first
-			if o := s.loaded[i]; o != nil && o.Generation > c.Generation {
+			if o := s.credentialBySlot[i]; o != nil && o.Generation > c.Generation {
 				s.slotToPresent = i
 				return
 			}
 		}
-		s.state = wire.CredentialBehind
+		s.credentialState = wire.CredentialBehind
 	}
 }
 
@@ -386,7 +388,7 @@ func (s *Store) MarkRefused(c Credential, code string) {
 func (s *Store) IsNewest(c Credential) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, o := range s.loaded {
+	for _, o := range s.credentialBySlot {
 		if o != nil && o.Generation > c.Generation {
 			return false
 		}
@@ -396,19 +398,19 @@ func (s *Store) IsNewest(c Credential) bool {
 
 // Status describes the credential.
 type Status struct {
-	State        string // such as wire.CredentialBehind
-	Machine      string
-	Generation   int64 // the generation of the credential that is presented
-	Record       *Record
-	PlaneURL     string
-	GateVersion  int64    // version of the gate token in use, or 0 if the machine has no gate token
-	WriteProblem string   // why the last write failed
-	DamagedFiles []string // files that cannot be read, and why
-	Revoked      bool
-	RevokedAt    time.Time // when Revoked became true
-	// AppliedVersions maps each kind of signed statement to the last version applied. StatementRejection says why the machine
+	State          string // such as wire.CredentialBehind
+	MachineID      string
+	Generation     int64 // the generation of the credential that is presented
+	LastAcceptance *Acceptance
+	PlaneURL       string
+	GateVersion    int64    // version of the gate token in use, or 0 if the machine has no gate token
+	WriteProblem   string   // why the last write failed
+	DamagedFiles   []string // files that cannot be read, and why
+	Revoked        bool
+	RevokedAt      time.Time // when Revoked became true
+	// StatementVersions maps each kind of signed statement to the last version applied. StatementRejection says why the machine
 	// rejected the plane's last statement.
-	AppliedVersions    map[string]int64
+	StatementVersions  map[string]int64
 	StatementRejection string
 }
 
@@ -417,13 +419,13 @@ func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := Status{State: s.state, Machine: s.machineLocked(), WriteProblem: cmp.Or(s.writeProblem, s.gates.writeProblem)}
-	if s.revokedRecord != nil {
-		st.Revoked, st.RevokedAt = true, s.revokedRecord.At
+	st := Status{State: s.credentialState, MachineID: s.machineIDLocked(), WriteProblem: cmp.Or(s.writeProblem, s.gateTokens.writeProblem)}
+	if s.revocation != nil {
+		st.Revoked, st.RevokedAt = true, s.revocation.ConfirmedAt
 	}
 
 	for i := range numSlots {
-		if c := s.loaded[(s.slotToPresent+i)%numSlots]; c != nil {
+		if c := s.credentialBySlot[(s.slotToPresent+i)%numSlots]; c != nil {
 			st.Generation = c.Generation
 			break
 		}
@@ -435,38 +437,38 @@ func (s *Store) Status() Status {
 		}
 	}
 
-	if s.planeErr != "" {
-		st.DamagedFiles = append(st.DamagedFiles, s.planeErr)
+	if s.planeFileProblem != "" {
+		st.DamagedFiles = append(st.DamagedFiles, s.planeFileProblem)
 	}
 
-	if s.record != nil {
-		r := *s.record
-		st.Record = &r
+	if s.acceptance != nil {
+		r := *s.acceptance
+		st.LastAcceptance = &r
 	}
 
 	if s.plane != nil {
 		st.PlaneURL = s.plane.URL
 		for _, kind := range signedKinds {
 			if v := s.plane.StatementVersion(kind); v > 0 {
-				if st.AppliedVersions == nil {
-					st.AppliedVersions = map[string]int64{}
+				if st.StatementVersions == nil {
+					st.StatementVersions = map[string]int64{}
 				}
-				st.AppliedVersions[kind] = v
+				st.StatementVersions[kind] = v
 			}
 		}
 	}
 
-	st.StatementRejection = s.moves.rejection
-	if g := s.gates.tokenToPresent(); g != nil {
+	st.StatementRejection = s.statements.lastRejection
+	if g := s.gateTokens.tokenToPresent(); g != nil {
 		st.GateVersion = g.Version
 	}
 
 	switch {
-	case st.Machine == "":
+	case st.MachineID == "":
 		st.State = wire.CredentialMissing
 	case st.Revoked:
 		st.State = wire.CredentialRevoked
-	case st.State == "" && s.record != nil:
+	case st.State == "" && s.acceptance != nil:
 		st.State = wire.CredentialOK
 	case st.State == "":
 		st.State = wire.CredentialUnproven
@@ -476,16 +478,16 @@ func (s *Store) Status() Status {
 }
 
 // needsSaving reports whether r is worth a write, if the disk has the record "saved".
-func (r *Record) needsSaving(saved Record) bool {
-	sameCredential := saved.Machine == r.Machine && saved.Generation == r.Generation && saved.Key == r.Key
-	return !sameCredential || saved.NoLab != r.NoLab || saved.isLasting() != r.isLasting() || r.At.Sub(saved.At) >= recordInterval
+func (r *Acceptance) needsSaving(saved Acceptance) bool {
+	sameCredential := saved.MachineID == r.MachineID && saved.CredentialGeneration == r.CredentialGeneration && saved.CertKeyID == r.CertKeyID
+	return !sameCredential || saved.NoLab != r.NoLab || saved.isAcceptedForDay() != r.isAcceptedForDay() || r.ConfirmedAt.Sub(saved.ConfirmedAt) >= acceptanceSaveInterval
 }
 
-// saveRecord writes the machine record that the plane confirmed, if the one on disk is different or
+// saveAcceptanceIfDue writes the machine record that the plane confirmed, if the one on disk is different or
 // too old. Losing the file is harmless.
-func (s *Store) saveRecord(record *Record) {
+func (s *Store) saveAcceptanceIfDue(record *Acceptance) {
 	s.mu.Lock()
-	saved := s.savedRecord
+	saved := s.savedAcceptance
 	s.mu.Unlock()
 
 	if record == nil || !record.needsSaving(saved) {
@@ -493,12 +495,12 @@ func (s *Store) saveRecord(record *Record) {
 	}
 
 	b, err := json.Marshal(record)
-	if err != nil || ReplaceFile(s.fs, recordFile, b) != nil {
+	if err != nil || ReplaceAndVerify(s.fs, acceptanceFile, b) != nil {
 		return
 	}
 
 	s.mu.Lock()
-	s.savedRecord = *record
+	s.savedAcceptance = *record
 	s.mu.Unlock()
 }
 
@@ -506,10 +508,10 @@ func (s *Store) saveRecord(record *Record) {
 // calls keep the original time.
 func (s *Store) MarkRevoked(at time.Time) error {
 	s.mu.Lock()
-	if s.revokedRecord == nil {
-		s.revokedRecord = &Record{Machine: s.machineLocked(), At: at}
+	if s.revocation == nil {
+		s.revocation = &Acceptance{MachineID: s.machineIDLocked(), ConfirmedAt: at}
 	}
-	mark := *s.revokedRecord
+	mark := *s.revocation
 	s.mu.Unlock()
 
 	s.ioMu.Lock()
@@ -517,7 +519,7 @@ func (s *Store) MarkRevoked(at time.Time) error {
 
 	b, err := json.Marshal(mark)
 	if err == nil {
-		err = ReplaceFile(s.fs, revokedFile, b)
+		err = ReplaceAndVerify(s.fs, revokedFile, b)
 	}
 
 	return err
@@ -526,7 +528,7 @@ func (s *Store) MarkRevoked(at time.Time) error {
 // ClearRevoked undoes MarkRevoked when the plane accepts the machine again.
 func (s *Store) ClearRevoked() error {
 	s.mu.Lock()
-	s.revokedRecord = nil
+	s.revocation = nil
 	s.mu.Unlock()
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()

@@ -191,10 +191,10 @@ func (p *server) use(d secret.Digest) (code string) {
 
 type refusal string
 
-func (r refusal) Error() string { return string(r) }
-func (r refusal) Behind() bool  { return r == wire.CodeBehind }
+func (r refusal) Error() string            { return string(r) }
+func (r refusal) IsCredentialBehind() bool { return r == wire.CodeBehind }
 
-func (p *server) Rotate(_ context.Context, c Credential, req wire.RotateRequest) error {
+func (p *server) RegisterNextSecret(_ context.Context, c Credential, req wire.RotateRequest) error {
 	if code := p.use(c.Secret.Digest()); code != "" {
 		return refusal(code)
 	}
@@ -334,7 +334,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 					lasting = c
 				}
 
-				if s.record.isLasting() && s.record.Generation > lasting.Generation {
+				if s.acceptance.isAcceptedForDay() && s.acceptance.CredentialGeneration > lasting.Generation {
 					return // credential.lasting is out of date until the next call of AdvanceRotation
 				}
 				p = &server{gen: lasting.Generation, current: lasting.Secret.Digest(), lose: p.lose}
@@ -462,7 +462,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		}
 		c, _ := s.CredentialToPresent()
 		s.MarkAccepted(c, time.Now())
-		s.saveRecord(s.record)
+		s.saveAcceptanceIfDue(s.acceptance)
 		return s, doc
 	}
 
@@ -525,7 +525,7 @@ func FuzzReadDocument(f *testing.F) {
 			}
 			return
 		}
-		c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+		c := &Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 		if back, err := decode(encode(c)); err != nil || !back.equal(c) {
 			t.Fatal("an accepted document does not survive the disk", err)
 		}
@@ -533,7 +533,7 @@ func FuzzReadDocument(f *testing.F) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add(encode(&Credential{Machine: wire.NewMachineID(), Generation: 3, Secret: secret.New("fm_")}))
+	f.Add(encode(&Credential{MachineID: wire.NewMachineID(), Generation: 3, Secret: secret.New("fm_")}))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if c, err := decode(in); err == nil {
 			if back, err := decode(encode(c)); err != nil || !back.equal(c) {
@@ -545,9 +545,9 @@ func FuzzDecode(f *testing.F) {
 
 func TestIdleMachineSavesItsRecordTwiceADay(t *testing.T) { // R45
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	saved := Record{Machine: "m_1", Generation: 1, At: start, Since: start.Add(-lastingAge)}
+	saved := Acceptance{MachineID: "m_1", CredentialGeneration: 1, ConfirmedAt: start, AcceptedSince: start.Add(-lastingAge)}
 	writes := 0
-	for confirmed := saved; confirmed.At.Sub(start) <= 24*time.Hour; confirmed.At = confirmed.At.Add(30 * time.Second) {
+	for confirmed := saved; confirmed.ConfirmedAt.Sub(start) <= 24*time.Hour; confirmed.ConfirmedAt = confirmed.ConfirmedAt.Add(30 * time.Second) {
 		if confirmed.needsSaving(saved) {
 			saved = confirmed
 			writes++

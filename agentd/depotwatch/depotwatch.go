@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	warnAfter       = time.Minute
+	warnAfterOutage = time.Minute
 	warnAfterProbes = 2
 	// The delay between probes is a quarter of the time since the first failure, within these limits.
 	minProbeDelay = 20 * time.Second
@@ -43,11 +43,11 @@ type Watcher struct {
 	// OnWarningChange is called when the warning begins or ends.
 	OnWarningChange func()
 
-	outageBegan chan struct{}
-	mu          sync.Mutex
-	latestURL   string  // the URL of the newest order's depot, or ""
-	outage      *outage // nil without a suspicion
-	warning     *wire.Blocker
+	outageBegan    chan struct{}
+	mu             sync.Mutex
+	latestDepotURL string  // the URL of the newest order's depot, or ""
+	outage         *outage // nil without a suspicion
+	warning        *wire.Blocker
 }
 
 // outage is a series of failures without a response in between.
@@ -71,11 +71,11 @@ func (w *Watcher) Warning() *wire.Blocker {
 // RecordResult records the result of a request to a depot.
 func (w *Watcher) RecordResult(at depot.Location, err error) { w.record(at, err, nil) }
 
-// RetryNow skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
-func (w *Watcher) RetryNow(at depot.Location) {
+// SetDepotAndReprobe skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
+func (w *Watcher) SetDepotAndReprobe(at depot.Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.latestURL = at.URL
+	w.latestDepotURL = at.URL
 	if w.outage != nil {
 		w.outage.depot = at
 		w.outage.probeDelay = 0
@@ -95,10 +95,10 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 		probed.probeCount++
 		probed.probedAt = time.Now()
 		probed.probeDelay = min(max(time.Since(probed.beganAt)/4, minProbeDelay), maxProbeDelay)
-		if depot.ProxyForbids(err) || (probed.probeCount >= warnAfterProbes && time.Since(probed.beganAt) >= warnAfter) {
+		if depot.ProxyForbids(err) || (probed.probeCount >= warnAfterProbes && time.Since(probed.beganAt) >= warnAfterOutage) {
 			w.warning = warningFor(at, err)
 		}
-	case w.latestURL != "" && at.URL != w.latestURL: // an old upload to a depot that the team has left
+	case w.latestDepotURL != "" && at.URL != w.latestDepotURL: // an old upload to a depot that the team has left
 	case errors.Is(err, depot.ErrUnreachable):
 		w.beginOutage(at)
 		if depot.ProxyForbids(err) {

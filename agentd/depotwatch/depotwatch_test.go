@@ -109,7 +109,7 @@ func TestNewWorkSkipsTheDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := failingFor(t, 24*time.Hour, 0)
 		time.Sleep(24 * time.Hour)
-		m.RetryNow(depot.Location{})
+		m.SetDepotAndReprobe(depot.Location{})
 		time.Sleep(time.Minute)
 		if m.changes.Load() != 2 {
 			t.Errorf("the warning is %v after %d changes", m.Warning(), m.changes.Load())
@@ -122,7 +122,7 @@ func TestFormerDepotCausesNoWarning(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := failingFor(t, 24*time.Hour, 0)
 			current := depot.Location{URL: "https://current.invalid"}
-			m.RetryNow(current)
+			m.SetDepotAndReprobe(current)
 			m.RecordResult(current, nil)
 			m.RecordResult(depot.Location{URL: failing}, depot.ErrUnreachable)
 			time.Sleep(time.Hour)

@@ -79,7 +79,7 @@ func TestOrderStartsOnlyInItsWindow(t *testing.T) { // R37
 	t.Parallel()
 	c := newChange(t)
 	between := func(from, to time.Duration) func(*wire.Order) {
-		now := time.Now().In(clock.Zone())
+		now := time.Now().In(clock.CurrentZone())
 		return func(o *wire.Order) {
 			o.Window, _ = wire.ParseDailyWindow(now.Add(from).Format("15:04-") + now.Add(to).Format("15:04"))
 		}

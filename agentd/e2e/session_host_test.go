@@ -144,7 +144,7 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 		before = id
 		m.waitFor("an idle session host", func() bool {
 			one, err := c.Session(ctx(t), before)
-			return err == nil && one.State == wire.SessionExited && shim.StateOf(m.data+"/sessions/"+before) == shim.StateGone && len(m.sessionHosts()) > 0
+			return err == nil && one.State == wire.SessionExited && shim.HostStateOf(m.data+"/sessions/"+before) == shim.StateGone && len(m.sessionHosts()) > 0
 		})
 	}
 

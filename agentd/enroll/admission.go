@@ -18,13 +18,13 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// joinTimeout is how long Join tries to reach the plane. At a first boot, the network can come up late.
+// joinTimeout is how long JoinWithAdmission tries to reach the plane. At a first boot, the network can come up late.
 const joinTimeout = 5 * time.Minute
 
-// Join uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
-// from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, Join can
+// JoinWithAdmission uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
+// from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, JoinWithAdmission can
 // be repeated. Request.Report and Request.ShowCode are not used.
-func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
+func JoinWithAdmission(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)
 	if !file.OneTime.Empty() {
 		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{AudienceKey: r.AudienceKey, SigningKey: r.SigningKey})
@@ -34,16 +34,16 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	}
 
 	own := secret.New("fm_")
-	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
+	first := credential.Credential{MachineID: file.Machine, Generation: 1, Secret: file.Credential}
 	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
-		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAudienceKey: sealed}}
+		Join: &wire.Joining{InstallationDigest: r.InstallationID.Digest().Hex(), SealedAudienceKey: sealed}}
 
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
 	delays := backoff.Delays{First: time.Second, Limit: 15 * time.Second}
 	for tries := 0; ; tries++ {
-		failure := p.Rotate(ctx, first, request)
+		failure := p.RegisterNextSecret(ctx, first, request)
 		if failure == nil {
 			return &wire.Credential{Schema: wire.SchemaCredential, Machine: file.Machine, Generation: request.Generation, Secret: own.Reveal(),
 				Plane: file.Plane, Gate: file.Gate}, nil
@@ -95,10 +95,10 @@ func explainPermanentFailure(failure error, file *join.Admission) error {
 			"the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
 			WithHint("the file's expiry time is %s; run fleet show %s to see its state\n%s",
 				file.ExpiresAt.Local().Format(time.DateTime), file.Machine, rebuilt)
-	case r.Status == http.StatusConflict:
+	case r.HTTPStatus == http.StatusConflict:
 		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.Name).
 			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")
-	case r.Status == http.StatusBadRequest:
+	case r.HTTPStatus == http.StatusBadRequest:
 		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.Name, failure)
 	}
 

@@ -20,7 +20,7 @@ func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
 	portal := httptest.NewServer(nil) // speaks no TLS
 	defer portal.Close()
 
-	client, err := plane.New(credential.Plane{URL: "https://" + portal.Listener.Addr().String(), RootsPEM: genuine.Roots}, nil, proxy.Setting{})
+	client, err := plane.New(credential.PlaneConfig{URL: "https://" + portal.Listener.Addr().String(), RootsPEM: genuine.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
 
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	request := Request{Installation: secret.New(""), NetworkHint: "add --proxy URL"}
+	request := Request{InstallationID: secret.New(""), NetworkHint: "add --proxy URL"}
 	request.Noticef = func(format string, args ...any) {
 		if fmt.Sprintf(format, args...) == request.NetworkHint {
 			interrupt()
@@ -39,7 +39,7 @@ func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
 	if admission.OneTime, err = join.NewOneTime(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Join(ctx, client, admission, request); !errors.Is(err, context.Canceled) {
+	if _, err := JoinWithAdmission(ctx, client, admission, request); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want an interrupt after the hint", err)
 	}
 }

@@ -24,7 +24,7 @@ import (
 // program is part of such an artifact.
 type Bundle struct {
 	Dir           string
-	ID            string
+	ArtifactID    string
 	SignedBy      string
 	manifest      *artifact.Manifest
 	manifestBytes []byte
@@ -69,12 +69,12 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 		return nil, refuse("it is for %s/%s, but this machine is %s/%s", b.manifest.OS, b.manifest.Arch, runtime.GOOS, runtime.GOARCH)
 	}
 
-	b.ID = artifact.ID(b.manifestBytes)
+	b.ArtifactID = artifact.ID(b.manifestBytes)
 	return b, nil
 }
 
-// SignersFile is the file in the data directory that lists the keys trusted to sign artifacts.
-const SignersFile = "artifact-signers"
+// ArtifactSignersFile is the file in the data directory that lists the keys trusted to sign artifacts.
+const ArtifactSignersFile = "artifact-signers"
 
 // Version returns the version of the artifact.
 func (b *Bundle) Version() string { return b.manifest.Version }
@@ -92,10 +92,10 @@ func VersionIn(dir string) string {
 	return m.Version
 }
 
-// IsCurrentIntact reports whether the active version (the `current` symlink) is unmodified and signed by a
+// IsCurrentSignedAndIntact reports whether the active version (the `current` symlink) is unmodified and signed by a
 // trusted key.
-func IsCurrentIntact(data string) bool {
-	signers, err := artifact.LoadSigners(filepath.Join(data, SignersFile))
+func IsCurrentSignedAndIntact(data string) bool {
+	signers, err := artifact.LoadSigners(filepath.Join(data, ArtifactSignersFile))
 	if err != nil {
 		return false
 	}
@@ -110,20 +110,20 @@ func IsCurrentUnaltered(data string) bool {
 		return false
 	}
 	text, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
-	b := &Bundle{ID: filepath.Base(dir)}
+	b := &Bundle{ArtifactID: filepath.Base(dir)}
 	b.manifest, err = artifact.ParseManifest(text)
 	return err == nil && b.verifyDir(dir) == nil
 }
 
-// Store copies the artifact to a version directory. It hashes the files while it writes them, so
+// CopyToVersionDir copies the artifact to a version directory. It hashes the files while it writes them, so
 // that the copy is exactly what was signed.
-func (b *Bundle) Store(data string) error {
+func (b *Bundle) CopyToVersionDir(data string) error {
 	versions := filepath.Join(data, agentpath.VersionsDir)
 	if err := os.MkdirAll(versions, 0o700); err != nil {
 		return fmt.Errorf("cannot create the versions directory: %w", err)
 	}
-	if final := filepath.Join(versions, b.ID); b.verifyDir(final) != nil {
-		return b.copy(versions, final)
+	if final := filepath.Join(versions, b.ArtifactID); b.verifyDir(final) != nil {
+		return b.copyAtomically(versions, final)
 	}
 	return nil
 }
@@ -131,13 +131,13 @@ func (b *Bundle) Store(data string) error {
 // Install stores the artifact and the signers. It points the `current` symlink at the artifact, unless the
 // symlink already leads to an intact version signed by one of these signers.
 func (b *Bundle) Install(data string, signers artifact.Signers) error {
-	if err := b.Store(data); err != nil {
+	if err := b.CopyToVersionDir(data); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(data, SignersFile), signers.Format(), 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(data, ArtifactSignersFile), signers.Format(), 0o600); err != nil {
 		return err
 	}
-	return b.setCurrent(data, signers)
+	return b.setCurrentUnlessIntact(data, signers)
 }
 
 // verifyDir returns an error if a directory does not match the manifest.
@@ -169,7 +169,7 @@ func (b *Bundle) verifyDir(dir string) error {
 	}
 
 	have, err := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
-	if err == nil && artifact.ID(have) != b.ID {
+	if err == nil && artifact.ID(have) != b.ArtifactID {
 		err = errors.New("the directory contains a different manifest")
 	}
 
@@ -189,7 +189,7 @@ func copyAndVerify(w io.Writer, r io.Reader, f artifact.File) error {
 	return nil
 }
 
-func (b *Bundle) copy(versions, final string) (err error) {
+func (b *Bundle) copyAtomically(versions, final string) (err error) {
 	var nonce [6]byte
 	rand.Read(nonce[:])
 	tmp := filepath.Join(versions, ".unpack-"+hex.EncodeToString(nonce[:]))
@@ -248,11 +248,11 @@ func (b *Bundle) copyFile(dir string, f artifact.File) error {
 	return err
 }
 
-// setCurrent atomically points the `current` symlink at this bundle's version. If `current` already names another
-// version whose signature and files are correct, setCurrent changes nothing. Only an update may replace such a
+// setCurrentUnlessIntact atomically points the `current` symlink at this bundle's version. If `current` already names another
+// version whose signature and files are correct, setCurrentUnlessIntact changes nothing. Only an update may replace such a
 // version, because it tests the new one first (R4).
-func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
-	current, own := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, b.ID)
+func (b *Bundle) setCurrentUnlessIntact(data string, signers artifact.Signers) error {
+	current, own := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, b.ArtifactID)
 	if to, err := os.Readlink(current); err == nil {
 		if to == own {
 			return nil
@@ -278,9 +278,9 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 	return durable.SyncDir(data)
 }
 
-// InstallationID reads the installation ID, or creates it if it is missing. The file is created atomically and is
+// EnsureInstallationID reads the installation ID, or creates it if it is missing. The file is created atomically and is
 // never overwritten.
-func InstallationID(data string) (secret.Text, error) {
+func EnsureInstallationID(data string) (secret.Text, error) {
 	path := filepath.Join(data, agentpath.InstallationFile)
 	b, err := durable.ReadPrivate(path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {

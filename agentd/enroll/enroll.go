@@ -1,6 +1,6 @@
 // Package enroll admits a machine that fleet cannot reach over SSH. It gets a short code from the
 // plane, shows it, and waits until a logged-in user has approved it (R7). With an admission file, the user
-// has decided in advance (see Join). A copy of a disk image asks with its serial number (see ImageCopy).
+// has decided in advance (see JoinWithAdmission). A copy of a disk image asks with its serial number (see ImageEnrollment).
 //
 // # Secrets
 //
@@ -38,35 +38,35 @@ import (
 
 // Request describes the machine that asks to be admitted.
 type Request struct {
-	SigningKey   machinekey.Public // only for an admission with one-time keys
-	Installation secret.Text
-	AudienceKey  orderformat.AudienceKey // if it is zero, AwaitApproval shows only a short code
-	Report       wire.EnrollReport
+	SigningKey     machinekey.Public // only for an admission with one-time keys
+	InstallationID secret.Text
+	AudienceKey    orderformat.AudienceKey // if it is zero, AwaitApproval shows only a short code
+	MachineReport  wire.EnrollReport
 	// ShowCode shows the code and the URL to a person.
 	ShowCode func(wire.EnrollAnswer, join.Code)
 	// Noticef reports progress and temporary problems to the person.
 	Noticef func(format string, args ...any)
-	// NetworkHint, if set, is what Join suggests when it gets no response from the plane.
+	// NetworkHint, if set, is what JoinWithAdmission suggests when it gets no response from the plane.
 	NetworkHint string
 }
 
-// Approved holds the record and the secret of a newly admitted machine.
-type Approved struct {
+// ApprovedMachine holds the record and the secret of a newly admitted machine.
+type ApprovedMachine struct {
 	wire.EnrollPollAnswer
-	Secret secret.Text
-	Signer string // the approver's public key if the long code proves it, or ""
+	Secret      secret.Text
+	ApproverKey string // the approver's public key if the long code proves it, or ""
 }
 
 // AwaitApproval asks for admission and waits until a person has decided or the request has
 // expired.
-func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Approved, error) {
+func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (ApprovedMachine, error) {
 	cred := secret.New("fm_")
-	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, OnNotice: r.Noticef}
+	request := planeclient.ApprovalRequest{Installation: r.InstallationID.Digest(), Credential: cred.Digest(), Report: r.MachineReport, OnNotice: r.Noticef}
 	code := join.NewCode()
 	if r.AudienceKey != (orderformat.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)
 		if err != nil {
-			return Approved{}, fmt.Errorf("cannot encrypt the machine's key for transfer: %w", err)
+			return ApprovedMachine{}, fmt.Errorf("cannot encrypt the machine's key for transfer: %w", err)
 		}
 		request.SealedAudienceKey = sealed
 	}
@@ -82,18 +82,18 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 
 	got, err := planeclient.AwaitApproval(ctx, p, request)
 	if errors.Is(err, planeclient.ErrNoApprovals) {
-		return Approved{}, errGate
+		return ApprovedMachine{}, errGateTokenRequired
 	}
 	if err != nil {
-		return Approved{}, err
+		return ApprovedMachine{}, err
 	}
 
-	approved := Approved{EnrollPollAnswer: got, Secret: cred}
+	approved := ApprovedMachine{EnrollPollAnswer: got, Secret: cred}
 	if len(got.SealedSigner) == 0 {
 		return approved, nil
 	}
 
-	approved.Signer, err = code.OpenSigner(got.SealedSigner)
+	approved.ApproverKey, err = code.OpenSigner(got.SealedSigner)
 	if err != nil {
 		r.Noticef("not adding the approver's key, as sent by the plane, to the signers: %s", err)
 	}
@@ -101,15 +101,15 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 	return approved, nil
 }
 
-var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
+var errGateTokenRequired = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
 	WithHint("pass the gate token with --gate-token-file FILE; planed status shows which version of the token is current")
 
 // CredentialDocument returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
 // that the enrollment presented, or nil.
-func (a Approved) CredentialDocument(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
+func (a ApprovedMachine) CredentialDocument(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
 	return &wire.Credential{Schema: wire.SchemaCredential, Machine: a.Machine, Generation: a.Generation, Secret: a.Secret.Reveal(),
 		Plane: wire.CredentialPlane{URL: planeURL, RootsPEM: rootsPEM}, Gate: gate}
 }
 
 // String returns the name and ID of the machine, and never the secret.
-func (a Approved) String() string { return fmt.Sprintf("%s (%s)", a.Name, a.Machine) }
+func (a ApprovedMachine) String() string { return fmt.Sprintf("%s (%s)", a.Name, a.Machine) }

@@ -64,9 +64,9 @@ func lost() (wire.EnrollPollAnswer, error) {
 	return wire.EnrollPollAnswer{}, fault.New(fault.Unreachable, "plane_unreachable", "cannot reach the plane")
 }
 
-func await(ctx context.Context, p *fakePlane) (Approved, string, error) {
+func await(ctx context.Context, p *fakePlane) (ApprovedMachine, string, error) {
 	var said strings.Builder
-	a, err := AwaitApproval(ctx, p, Request{Installation: secret.New(""), ShowCode: func(a wire.EnrollAnswer, _ join.Code) { fmt.Fprintln(&said, a.Code) },
+	a, err := AwaitApproval(ctx, p, Request{InstallationID: secret.New(""), ShowCode: func(a wire.EnrollAnswer, _ join.Code) { fmt.Fprintln(&said, a.Code) },
 		Noticef: func(f string, args ...any) { fmt.Fprintf(&said, f+"\n", args...) }})
 	return a, said.String(), err
 }
@@ -209,15 +209,15 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 		if err := b.Install(data, signers); err != nil {
 			t.Fatal(err)
 		}
-		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != "versions/"+b.ID {
+		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != "versions/"+b.ArtifactID {
 			t.Fatalf("link: got %v, error %v; want the directory of the placed version", to, err)
 		}
-		if err := b.verifyDir(filepath.Join(data, "versions", b.ID)); err != nil {
+		if err := b.verifyDir(filepath.Join(data, "versions", b.ArtifactID)); err != nil {
 			t.Fatal(err)
 		}
 
 		// Alter a file, which the next round of the loop must repair.
-		if err := os.WriteFile(filepath.Join(data, "versions", b.ID, artifact.Shim), []byte("x"), 0o755); err != nil {
+		if err := os.WriteFile(filepath.Join(data, "versions", b.ArtifactID, artifact.Shim), []byte("x"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -252,7 +252,7 @@ func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 			if err != nil {
 				t.Fatalf("OpenBundle failed: name %v, %v", name, err)
 			}
-			return "versions/" + b.ID
+			return "versions/" + b.ArtifactID
 		}
 
 		installed := map[string]string{first: install(first, firstKey)}
@@ -313,12 +313,12 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 
 func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	data := t.TempDir()
-	a, err := InstallationID(data)
+	a, err := EnsureInstallationID(data)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	b, err := InstallationID(data)
+	b, err := EnsureInstallationID(data)
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
 		t.Fatalf("Installation: got %v, want the same 32-character ID as before", err)
 	}
@@ -326,7 +326,7 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := InstallationID(data); fault.Of(err).Code != "installation_torn" {
+	if _, err := EnsureInstallationID(data); fault.Of(err).Code != "installation_torn" {
 		t.Fatalf(`Installation: got %v, want code "installation_torn"`, err)
 	}
 }

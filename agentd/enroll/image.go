@@ -24,41 +24,41 @@ const imageRequestTimeout = 10 * time.Minute
 // ErrKeysTaken means that the keys of a copy belong to another device, or to a machine that was deleted.
 var ErrKeysTaken = errors.New("the keys on this disk were already used to join")
 
-// ImagePlane is the part of planeclient.Client that a ImageCopy uses.
+// ImagePlane is the part of planeclient.Client that an ImageEnrollment uses.
 type ImagePlane interface {
 	EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (wire.EnrollPollAnswer, error)
 }
 
-// Rotator is the part of plane.Client that a ImageCopy uses.
+// Rotator is the part of plane.Client that an ImageEnrollment uses.
 type Rotator interface {
-	Rotate(ctx context.Context, cred credential.Credential, r wire.RotateRequest) error
+	RegisterNextSecret(ctx context.Context, cred credential.Credential, r wire.RotateRequest) error
 }
 
-// ImageCopy is a copy of a disk image that has not joined yet.
+// ImageEnrollment is a copy of a disk image that has not joined yet.
 //
 // The invariant: one approval admits one device (R7). A disk that was copied after its first boot gives several devices
 // the same keys, and nothing in their hardware need differ. A device therefore makes another secret after the approval,
 // and joins only when the plane has rotated the approved credential to that secret. The plane does so for one secret.
 // The secret is on the disk before the plane learns of it, so Join can be repeated after a crash or a lost answer.
-type ImageCopy struct {
+type ImageEnrollment struct {
 	FirstBootDir, DataDir string // the directories of the first-boot service and of the agent
-	Key                   join.ImageKey
+	ImageKey              join.ImageKey
 	Plane                 ImagePlane
 	Rotator               Rotator
 }
 
-// approval is the content of the file with that name.
-type approval struct {
-	Answer wire.EnrollPollAnswer `json:"answer"`
-	Secret string                `json:"secret"`
+// storedApproval is the content of the file named "approval".
+type storedApproval struct {
+	Answer    wire.EnrollPollAnswer `json:"answer"`
+	OwnSecret string                `json:"secret"`
 }
 
-func (c ImageCopy) approvalFile() string   { return filepath.Join(c.FirstBootDir, "approval") }
-func (c ImageCopy) credentialFile() string { return filepath.Join(c.FirstBootDir, "credential") }
+func (c ImageEnrollment) approvalFile() string   { return filepath.Join(c.FirstBootDir, "approval") }
+func (c ImageEnrollment) credentialFile() string { return filepath.Join(c.FirstBootDir, "credential") }
 
-// Credential returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
+// EnsureRequestSecret returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
 // machine still joins if it was off when somebody approved it.
-func (c ImageCopy) Credential() (secret.Text, error) {
+func (c ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
 	err := durable.CreateFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
@@ -67,13 +67,13 @@ func (c ImageCopy) Credential() (secret.Text, error) {
 	return secret.FromString(string(b)), err
 }
 
-// Join waits for the approval, and makes it this device's own. "asking" is the result of Credential. Join returns at the
+// Join waits for the approval, and makes it this device's own. "asking" is the result of EnsureRequestSecret. Join returns at the
 // first failure, because the caller tries again. After ErrKeysTaken, the next try has new keys.
-func (c ImageCopy) Join(ctx context.Context, asking secret.Text, r join.Request) (Approved, error) {
-	var got Approved
+func (c ImageEnrollment) Join(ctx context.Context, asking secret.Text, r join.Request) (ApprovedMachine, error) {
+	var got ApprovedMachine
 	a, err := c.loadOrAwaitApproval(ctx, asking, r)
 	if err == nil {
-		got, err = c.claimApproval(ctx, asking, a)
+		got, err = c.rotateToOwnSecret(ctx, asking, a)
 	}
 	if errors.Is(err, ErrKeysTaken) {
 		err = errors.Join(err, c.removeKeys())
@@ -82,15 +82,15 @@ func (c ImageCopy) Join(ctx context.Context, asking secret.Text, r join.Request)
 }
 
 // loadOrAwaitApproval returns the stored approval, or waits for one and stores it.
-func (c ImageCopy) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.Request) (a approval, err error) {
-	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.Secret != "" {
+func (c ImageEnrollment) loadOrAwaitApproval(ctx context.Context, asking secret.Text, r join.Request) (a storedApproval, err error) {
+	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.OwnSecret != "" {
 		return a, err
 	}
 	if a.Answer, err = c.awaitApproval(ctx, asking, r); err != nil {
 		return a, err
 	}
 
-	a.Secret = secret.New("fm_").Reveal()
+	a.OwnSecret = secret.New("fm_").Reveal()
 	text, err := json.Marshal(a)
 	if err != nil {
 		return a, err
@@ -100,8 +100,8 @@ func (c ImageCopy) loadOrAwaitApproval(ctx context.Context, asking secret.Text, 
 }
 
 // awaitApproval repeats a request until a person has approved it.
-func (c ImageCopy) awaitApproval(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
-	sealed, err := c.Key.SealRequest(r)
+func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
+	sealed, err := c.ImageKey.SealRequest(r)
 	if err != nil {
 		return got, err
 	}
@@ -127,28 +127,28 @@ func (c ImageCopy) awaitApproval(ctx context.Context, asking secret.Text, r join
 	return got, fault.New(fault.NeedPerson, "not_approved", "the machine has not been approved yet")
 }
 
-// claimApproval stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
-func (c ImageCopy) claimApproval(ctx context.Context, asking secret.Text, a approval) (Approved, error) {
-	shared := credential.Credential{Machine: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
-	own := credential.Credential{Machine: shared.Machine, Generation: shared.Generation + 1, Secret: secret.FromString(a.Secret)}
+// rotateToOwnSecret stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
+func (c ImageEnrollment) rotateToOwnSecret(ctx context.Context, asking secret.Text, a storedApproval) (ApprovedMachine, error) {
+	shared := credential.Credential{MachineID: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
+	own := credential.Credential{MachineID: shared.MachineID, Generation: shared.Generation + 1, Secret: secret.FromString(a.OwnSecret)}
 	request := wire.RotateRequest{Generation: own.Generation, Digest: own.Secret.Digest().Hex()}
-	err := c.Rotator.Rotate(ctx, shared, request)
+	err := c.Rotator.RegisterNextSecret(ctx, shared, request)
 	rotated := refusalCode(err) == wire.CodeBehind // by another device, or by an earlier try of this one
 	if err == nil || rotated {
-		err = c.Rotator.Rotate(ctx, own, request)
+		err = c.Rotator.RegisterNextSecret(ctx, own, request)
 	}
 
 	switch code := refusalCode(err); {
 	case code == wire.CodeRevoked, code == wire.CodeUnauthorized && rotated:
-		return Approved{}, ErrKeysTaken
+		return ApprovedMachine{}, ErrKeysTaken
 	case code == wire.CodeUnauthorized: // another device has staged its secret meanwhile, or the plane was restored
-		return Approved{}, errors.Join(err, durable.Remove(c.approvalFile()))
+		return ApprovedMachine{}, errors.Join(err, durable.Remove(c.approvalFile()))
 	case err != nil:
-		return Approved{}, err
+		return ApprovedMachine{}, err
 	}
 
 	a.Answer.Generation = own.Generation
-	return Approved{EnrollPollAnswer: a.Answer, Secret: own.Secret}, nil
+	return ApprovedMachine{EnrollPollAnswer: a.Answer, Secret: own.Secret}, nil
 }
 
 // refusalCode returns "" unless the error is an answer of the plane.
@@ -160,7 +160,7 @@ func refusalCode(err error) string {
 }
 
 // removeKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
-func (c ImageCopy) removeKeys() error {
+func (c ImageEnrollment) removeKeys() error {
 	data := func(name string) string { return filepath.Join(c.DataDir, name) }
 	for _, file := range []string{data(agentpath.OrdersNoteFile), data(agentpath.OrdersFile), data(agentpath.SigningKeyFile),
 		c.credentialFile(), data(agentpath.InstallationFile), c.approvalFile()} {

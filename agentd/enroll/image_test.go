@@ -29,7 +29,7 @@ func (p *approvingPlane) EnrollImage(_ context.Context, asking secret.Text, _ wi
 	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: wire.NewMachineID(), Generation: 1}, nil
 }
 
-func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r wire.RotateRequest) error {
+func (p *approvingPlane) RegisterNextSecret(_ context.Context, by credential.Credential, r wire.RotateRequest) error {
 	switch by.Secret.Digest().Hex() {
 	case p.earlier:
 		return &plane.Refusal{Code: wire.CodeBehind}
@@ -49,9 +49,9 @@ func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r w
 
 var sharedSecret = secret.FromString("the credential in the image")
 
-func bootedCopy(t *testing.T, p *approvingPlane) ImageCopy {
-	c := ImageCopy{FirstBootDir: t.TempDir(), DataDir: t.TempDir(), Key: join.NewImageKey(), Plane: p, Rotator: p}
-	if _, err := InstallationID(c.DataDir); err != nil {
+func bootedCopy(t *testing.T, p *approvingPlane) ImageEnrollment {
+	c := ImageEnrollment{FirstBootDir: t.TempDir(), DataDir: t.TempDir(), ImageKey: join.NewImageKey(), Plane: p, Rotator: p}
+	if _, err := EnsureInstallationID(c.DataDir); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -60,7 +60,7 @@ func bootedCopy(t *testing.T, p *approvingPlane) ImageCopy {
 func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 	for twinAfter := 1; twinAfter <= 2; twinAfter++ {
 		p := &approvingPlane{current: sharedSecret.Digest().Hex()}
-		copies := []ImageCopy{bootedCopy(t, p), bootedCopy(t, p)}
+		copies := []ImageEnrollment{bootedCopy(t, p), bootedCopy(t, p)}
 		results := make([]error, len(copies))
 		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.Request{}) }
 

@@ -38,7 +38,7 @@ func TestInstalledVersionMustMatchManifest(t *testing.T) { // R3
 		}
 
 		files := []artifact.File{{Path: "agentd", Size: 5, SHA256: artifact.ID([]byte("agent"))}, {Path: "link", Link: "agentd"}}
-		b := &Bundle{ID: artifact.ID([]byte("signed")), manifest: &artifact.Manifest{Files: files}}
+		b := &Bundle{ArtifactID: artifact.ID([]byte("signed")), manifest: &artifact.Manifest{Files: files}}
 		if err := b.verifyDir(dir); (err == nil) != (name == "intact") {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -80,8 +80,8 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 	}
 
 	check := func(situation string, unaltered, intact bool) {
-		if IsCurrentUnaltered(data) != unaltered || IsCurrentIntact(data) != intact {
-			t.Errorf("%s: got unaltered %t, intact %t", situation, IsCurrentUnaltered(data), IsCurrentIntact(data))
+		if IsCurrentUnaltered(data) != unaltered || IsCurrentSignedAndIntact(data) != intact {
+			t.Errorf("%s: got unaltered %t, intact %t", situation, IsCurrentUnaltered(data), IsCurrentSignedAndIntact(data))
 		}
 	}
 
@@ -92,7 +92,7 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 	write(version, artifact.ManifestFile, signed.ManifestBytes)
 	write(version, artifact.SignatureFile, signed.Signature)
 	check("unknown key", true, false)
-	write(data, SignersFile, ssh.MarshalAuthorizedKey(key.PublicKey()))
+	write(data, ArtifactSignersFile, ssh.MarshalAuthorizedKey(key.PublicKey()))
 	check("trusted key", true, true)
 	write(version, "agentd", []byte("AGENTD"))
 	check("altered program", false, false)

@@ -45,13 +45,13 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 			}
 
 			got, err := AwaitApproval(t.Context(), p, Request{
-				Installation: secret.New(""),
-				AudienceKey:  orderformat.AudienceKey{Audience: "a", EncryptionKey: "r"},
-				ShowCode:     show,
-				Noticef:      t.Logf,
+				InstallationID: secret.New(""),
+				AudienceKey:    orderformat.AudienceKey{Audience: "a", EncryptionKey: "r"},
+				ShowCode:       show,
+				Noticef:        t.Logf,
 			})
-			if err != nil || got.Signer != c.want {
-				t.Errorf("%s: got the signer %q, %v; want %q", name, got.Signer, err, c.want)
+			if err != nil || got.ApproverKey != c.want {
+				t.Errorf("%s: got the signer %q, %v; want %q", name, got.ApproverKey, err, c.want)
 			}
 		})
 	}

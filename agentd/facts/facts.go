@@ -26,39 +26,39 @@ import (
 // bootJitter is how far the computed boot time must move before the fact changes, as after a step of the clock.
 const bootJitter = time.Minute
 
-// Reader keeps the facts of the machine. It is safe for concurrent use.
-type Reader struct {
+// Collector keeps the facts of the machine. It is safe for concurrent use.
+type Collector struct {
 	CustomDir string // the directory of the custom facts
 	Log       hclog.Logger
 	// CountSessions is called only if the machine's owner has asked for the counts.
 	CountSessions func() (counts wire.SessionCounts, notices uint64)
 
 	last       atomic.Pointer[map[string]string]
-	refreshing atomic.Bool // a Read that ReadWithTimeout has started has not returned
+	refreshing atomic.Bool // a Collect that CollectWithTimeout has started has not returned
 
-	mu               sync.Mutex // held during Read
-	reportedBootTime time.Time
-	lastIgnored      []string // what the last Read ignored, so that the log says it once
+	mu                 sync.Mutex // held during Collect
+	reportedBootTime   time.Time
+	lastIgnoredReasons []string // what the last Collect ignored, so that the log says it once
 }
 
-// Last returns the facts, or nil before the first Read. It never waits. The caller must not change the map.
-func (r *Reader) Last() map[string]string {
+// Last returns the facts, or nil before the first Collect. It never waits. The caller must not change the map.
+func (r *Collector) Last() map[string]string {
 	if facts := r.last.Load(); facts != nil {
 		return *facts
 	}
 	return nil
 }
 
-// ReadWithTimeout collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
+// CollectWithTimeout collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
 // waits for the disk.
-func (r *Reader) ReadWithTimeout(limit time.Duration) map[string]string {
+func (r *Collector) CollectWithTimeout(limit time.Duration) map[string]string {
 	if r.refreshing.Swap(true) {
 		return nil
 	}
 
 	done := make(chan struct{})
 	go func() { // nobody can wait for a disk that hangs; r.refreshing keeps this goroutine the only one
-		r.Read()
+		r.Collect()
 		r.refreshing.Store(false)
 		close(done)
 	}()
@@ -71,17 +71,17 @@ func (r *Reader) ReadWithTimeout(limit time.Duration) map[string]string {
 	}
 }
 
-// Read collects the facts. It may block on disk I/O.
-func (r *Reader) Read() {
+// Collect collects the facts. It may block on disk I/O.
+func (r *Collector) Collect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	facts, ignored := readCustom(r.CustomDir)
-	if !slices.Equal(ignored, r.lastIgnored) {
+	if !slices.Equal(ignored, r.lastIgnoredReasons) {
 		for _, why := range ignored {
 			r.Log.Warn("ignoring facts", "why", why)
 		}
-		r.lastIgnored = ignored
+		r.lastIgnoredReasons = ignored
 	}
 
 	release := kernelRelease()
@@ -90,7 +90,7 @@ func (r *Reader) Read() {
 	facts[wire.FactRebootDue] = rebootDueFact(release)
 	facts[wire.FactHostname], _ = os.Hostname()
 	facts[wire.FactBootTime] = r.stableBootTime(bootTime())
-	facts[wire.FactUTCOffset] = time.Now().In(clock.Zone()).Format(wire.UTCOffsetLayout)
+	facts[wire.FactUTCOffset] = time.Now().In(clock.CurrentZone()).Format(wire.UTCOffsetLayout)
 	if facts[wire.FactReportSessions] == "yes" {
 		counts, notices := r.CountSessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
@@ -103,7 +103,7 @@ func (r *Reader) Read() {
 }
 
 // stableBootTime returns the boot time to report, or "" if it is unknown.
-func (r *Reader) stableBootTime(computed time.Time) string {
+func (r *Collector) stableBootTime(computed time.Time) string {
 	if computed.IsZero() {
 		return ""
 	}

@@ -69,11 +69,11 @@ func TestFactsBeyondLimitAreIgnored(t *testing.T) {
 
 func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
 	var log strings.Builder
-	r := &Reader{CustomDir: t.TempDir(), Log: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	r := &Collector{CustomDir: t.TempDir(), Log: hclog.New(&hclog.LoggerOptions{Output: &log})}
 	write(t, filepath.Join(r.CustomDir, "app"), "app=1\nbad")
-	r.Read()
+	r.Collect()
 	first := r.Last()
-	r.Read()
+	r.Collect()
 	if !maps.Equal(first, r.Last()) || first["app"] != "1" || first[wire.FactKernel] == "" || first[wire.FactBootTime] == "" {
 		t.Errorf("first %v, then %v", first, r.Last())
 	}
@@ -84,7 +84,7 @@ func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
 }
 
 func TestBootTimeFollowsOnlyStepsOfClock(t *testing.T) {
-	var r Reader
+	var r Collector
 	boot := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	for _, step := range []struct {
 		off  time.Duration

@@ -99,17 +99,17 @@ func changedSince(path string, since time.Time) bool {
 // isNewerKernel reports whether a release is a later version of the same flavour as another one.
 func isNewerKernel(release, than string) bool {
 	a, b := parseKernel(release), parseKernel(than)
-	return a.flavour == b.flavour && cmp.Or(slices.Compare(a.version, b.version), slices.Compare(a.build, b.build)) > 0
+	return a.flavour == b.flavour && cmp.Or(slices.Compare(a.version, b.version), slices.Compare(a.distroBuild, b.distroBuild)) > 0
 }
 
-// kernel has the parts of a release such as 5.14.0-503.el9_5.0.1.x86_64+rt.
-type kernel struct {
-	version []int  // the numbers before the first letter: 5, 14, 0, 503
-	build   []int  // the numbers after the distribution's tag: 9, 5, 0, 1
-	flavour string // the other letters: xrt
+// kernelVersion has the parts of a release such as 5.14.0-503.el9_5.0.1.x86_64+rt.
+type kernelVersion struct {
+	version     []int  // the numbers before the first letter: 5, 14, 0, 503
+	distroBuild []int  // the numbers after the distribution's tag: 9, 5, 0, 1
+	flavour     string // the other letters: xrt
 }
 
-func parseKernel(release string) (k kernel) {
+func parseKernel(release string) (k kernelVersion) {
 	isLetter := func(c rune) bool { return c >= 'a' && c <= 'z' }
 	end := strings.IndexFunc(release+"z", isLetter)
 	k.version = numbersIn(release[:end])
@@ -118,7 +118,7 @@ func parseKernel(release string) (k kernel) {
 	for _, tag := range []string{"el", "fc", "amzn", "deb", "bpo"} {
 		if after, found := strings.CutPrefix(rest, tag); found {
 			rest = strings.TrimLeft(after, "0123456789._+")
-			k.build = numbersIn(strings.TrimSuffix(after, rest))
+			k.distroBuild = numbersIn(strings.TrimSuffix(after, rest))
 			break
 		}
 	}

@@ -151,10 +151,10 @@ func (c *Confined) inSameRoot(op, from, to string, do func(r *os.Root, from, to 
 	return do(a, relFrom, relTo)
 }
 
-// ConfinedTo returns a Files that can access only the given tree. Relative paths start at home. The
+// WithTree returns a Files that can access only the given tree. Relative paths start at home. The
 // returned Files shares its locks with f.
-func (f *Files) ConfinedTo(tree Tree, home string) *Files {
-	return &Files{Tree: tree, Home: home, Umask: f.Umask, parent: f}
+func (f *Files) WithTree(tree Tree, home string) *Files {
+	return &Files{Tree: tree, Home: home, Umask: f.Umask, lockOwner: f}
 }
 
 func (c *Confined) Mkdir(name string, perm fs.FileMode) error {

@@ -29,7 +29,7 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 	}
 	defer tree.Close()
 
-	f := free.ConfinedTo(tree, dir+"/site")
+	f := free.WithTree(tree, dir+"/site")
 	for at, want := range map[string]bool{dir + "/site": true, "in": true, "out": false, "../site2": false, dir + "/site2": false} {
 		_, release, socketErr := f.SocketPath(at + "/s")
 		if socketErr == nil {

@@ -73,8 +73,8 @@ type Files struct {
 	Home  string // relative paths start here
 	Umask fs.FileMode
 
-	owners ownerCache
-	parent *Files // if set, this Files uses the locks of parent (see ConfinedTo)
+	ownerNames ownerCache
+	lockOwner  *Files // if set, this Files uses the locks of parent (see WithTree)
 
 	mu         sync.Mutex
 	locksByKey map[string]*nameLock // locks for the directory entries that are being written or removed
@@ -101,8 +101,8 @@ func (f *Files) lockKey(at string) string {
 // lockEntry locks the directory entry that a path refers to.
 func (f *Files) lockEntry(at string) (unlock func()) {
 	at = f.lockKey(at)
-	if f.parent != nil {
-		f = f.parent
+	if f.lockOwner != nil {
+		f = f.lockOwner
 	}
 
 	f.mu.Lock()
@@ -131,9 +131,9 @@ func (f *Files) lockEntry(at string) (unlock func()) {
 // maxPath is the longest path that is accepted, in bytes. PATH_MAX is 4096 on Linux.
 const maxPath = 4096
 
-// resolve converts a path from a client to an absolute one. It leaves symlinks and `..` to
+// absolutePath converts a path from a client to an absolute one. It leaves symlinks and `..` to
 // the operating system.
-func (f *Files) resolve(p string) (string, error) {
+func (f *Files) absolutePath(p string) (string, error) {
 	switch {
 	case strings.ContainsRune(p, 0):
 		return "", wire.NewRefusal(wire.CodeBadRequest, "a path must not contain a NUL byte")
@@ -152,7 +152,7 @@ func (f *Files) resolve(p string) (string, error) {
 
 // Stat describes the file at a path. If `follow` is true, it describes the target of a symlink.
 func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
-	at, err := f.resolve(p)
+	at, err := f.absolutePath(p)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 		Mode: fmt.Sprintf("%04o", durable.UnixPermissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
 	if s, ok := st.Sys().(*syscall.Stat_t); ok {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
-		i.User, i.Group = f.owners.lookup(i.UID, i.GID)
+		i.User, i.Group = f.ownerNames.lookup(i.UID, i.GID)
 	}
 
 	if i.Type == wire.FileSymlink {
@@ -222,7 +222,7 @@ func etag(st fs.FileInfo) string {
 
 // Open opens a regular file for reading. The caller closes it.
 func (f *Files) Open(p string) (*os.File, *wire.FileInfo, error) {
-	at, err := f.resolve(p)
+	at, err := f.absolutePath(p)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -263,9 +263,9 @@ func (f *Files) CheckUnchanged(file *os.File, before *wire.FileInfo) error {
 	return nil
 }
 
-// OnlyGrew reports whether a file that has changed is longer than before, and still has the part that was read from it.
+// WasOnlyAppended reports whether a file that has changed is longer than before, and still has the part that was read from it.
 // `sum` is the SHA-256 of the first read of that part.
-func OnlyGrew(file *os.File, before *wire.FileInfo, part *io.SectionReader, sum []byte) bool {
+func WasOnlyAppended(file *os.File, before *wire.FileInfo, part *io.SectionReader, sum []byte) bool {
 	st, err := file.Stat()
 	if err != nil || st.Size() <= before.Size {
 		return false
@@ -288,7 +288,7 @@ const listBatchSize = 512
 // List calls each() for every entry of a directory, in the directory's order. It skips entries that
 // disappear in the meantime. If each() returns an error, List stops and returns that error.
 func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
-	at, err := f.resolve(p)
+	at, err := f.absolutePath(p)
 	if err != nil {
 		return err
 	}
@@ -364,7 +364,7 @@ func (f *Files) containsHome(at string) bool {
 // Remove removes a file, a symlink or an empty directory. If `all` is true, it also removes a non-empty
 // directory, but stops at mount points. If `tag` is not empty, the file must have this ETag.
 func (f *Files) Remove(p, tag string, all bool) error {
-	at, err := f.resolve(p)
+	at, err := f.absolutePath(p)
 	if err != nil {
 		return err
 	}

@@ -18,8 +18,8 @@ import (
 // cannot leave half of a smaller file.
 const maxBuffered = 1 << 20
 
-// overwrite writes the body into the existing file, and then truncates the file.
-func (w *writeOp) overwrite(body io.Reader) error {
+// writeInPlace writes the body into the existing file, and then truncates the file.
+func (w *writeOp) writeInPlace(body io.Reader) error {
 	file, err := w.files.Tree.OpenFile(w.path, os.O_WRONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (w *writeOp) overwrite(body io.Reader) error {
 		}
 	}
 
-	if err := w.prepareOpenFile(file); err != nil {
+	if err := w.checkAndChmod(file); err != nil {
 		return err
 	}
 
@@ -60,8 +60,8 @@ func (w *writeOp) overwrite(body io.Reader) error {
 	return file.Close()
 }
 
-// prepareOpenFile checks the conditions of the write against the open file, and sets the requested mode.
-func (w *writeOp) prepareOpenFile(file *os.File) error {
+// checkAndChmod checks the conditions of the write against the open file, and sets the requested mode.
+func (w *writeOp) checkAndChmod(file *os.File) error {
 	st, err := file.Stat()
 	if err != nil {
 		return err

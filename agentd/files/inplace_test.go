@@ -44,7 +44,7 @@ func TestOnlyGrewTellsAppendingFromRewriting(t *testing.T) {
 	sum := sha256.Sum256([]byte("one"))
 	for later, want := range map[string]bool{"one two": true, "two one": false, "on": false} {
 		writeFile(t, dir+"/x", later, 0o644)
-		if got := OnlyGrew(file, before, io.NewSectionReader(file, 0, 3), sum[:]); got != want {
+		if got := WasOnlyAppended(file, before, io.NewSectionReader(file, 0, 3), sum[:]); got != want {
 			t.Errorf("%q: got %v", later, got)
 		}
 	}

@@ -22,11 +22,11 @@ const (
 // errConcurrentWrite means that another writer has changed the file first.
 var errConcurrentWrite = errors.New("another writer changed the file")
 
-// merge adds the members of the received JSON object to the object in the existing file. If a key
+// mergeJSON adds the members of the received JSON object to the object in the existing file. If a key
 // exists already, merge replaces its value.
-func (w *writeOp) merge(st fs.FileInfo) error {
+func (w *writeOp) mergeJSON(st fs.FileInfo) error {
 	var source bytes.Buffer
-	if err := w.receive(&source, io.LimitReader(w.request.Body, maxJSON+1)); err != nil {
+	if err := w.receiveAndVerify(&source, io.LimitReader(w.request.Body, maxJSON+1)); err != nil {
 		return err
 	}
 	if source.Len() > maxJSON {
@@ -48,7 +48,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 			}
 		}
 
-		if err = w.replace(st, bytes.NewReader(content)); !errors.Is(err, errConcurrentWrite) {
+		if err = w.replaceAtomically(st, bytes.NewReader(content)); !errors.Is(err, errConcurrentWrite) {
 			return err
 		}
 		if _, st, err = w.files.followLinks(w.path); err != nil {
@@ -63,7 +63,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 }
 
 // readMerged reads the existing file and returns its JSON object with the given members merged in.
-func (w *writeOp) readMerged(members []member) ([]byte, error) {
+func (w *writeOp) readMerged(members []jsonMember) ([]byte, error) {
 	file, _, err := w.files.Open(w.path)
 	if err != nil {
 		return nil, err
@@ -86,15 +86,15 @@ func (w *writeOp) readMerged(members []member) ([]byte, error) {
 	return mergeMembers(there, members), nil
 }
 
-// member is one member of a JSON object, with its value as written.
-type member struct {
+// jsonMember is one member of a JSON object, with its value as written.
+type jsonMember struct {
 	key   string
 	value json.RawMessage
 }
 
 // parseObject parses a JSON object and keeps the order of its members. If a key occurs more than
 // once, its last value is used. A byte order mark is ignored (RFC 8259, section 8.1).
-func parseObject(b []byte) ([]member, error) {
+func parseObject(b []byte) ([]jsonMember, error) {
 	b = bytes.TrimPrefix(b, []byte("\ufeff"))
 	if !utf8.Valid(b) {
 		return nil, errors.New("invalid UTF-8")
@@ -113,7 +113,7 @@ func parseObject(b []byte) ([]member, error) {
 		return nil, err
 	}
 
-	var members []member
+	var members []jsonMember
 	indexByKey := map[string]int{}
 	for d.More() {
 		t, err := d.Token()
@@ -133,17 +133,17 @@ func parseObject(b []byte) ([]member, error) {
 		}
 
 		indexByKey[key] = len(members)
-		members = append(members, member{key, v})
+		members = append(members, jsonMember{key, v})
 	}
 
 	return members, nil
 }
 
-// mergeMembers returns a JSON object in which the members of `over` override those of `there`. Existing keys
+// mergeMembers returns a JSON object in which the members of `overrides` replace those of `existing`. Existing keys
 // keep their order, and new keys are appended.
-func mergeMembers(existing, overrides []member) []byte {
+func mergeMembers(existing, overrides []jsonMember) []byte {
 	indexByKey := map[string]int{}
-	all := append([]member(nil), existing...)
+	all := append([]jsonMember(nil), existing...)
 	for i, m := range all {
 		indexByKey[m.key] = i
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The owners cache is emptied when it reaches this size or this age.
+// The cache of owner names is emptied when it reaches this size or this age.
 const (
 	maxOwners          = 1024
 	ownerCacheLifetime = 5 * time.Second

@@ -15,7 +15,7 @@ import (
 // confined tree, SocketPath opens the socket file and returns its /proc/self/fd path. Connecting to p directly
 // would be unsafe, because a symlink could replace the socket in the meantime.
 func (f *Files) SocketPath(p string) (at string, release func(), err error) {
-	if at, err = f.resolve(p); err != nil {
+	if at, err = f.absolutePath(p); err != nil {
 		return "", nil, err
 	}
 	if !f.IsConfined() {

@@ -10,7 +10,7 @@ import (
 // confined tree, SocketPath returns an error, because a symlink could replace the socket before the caller
 // connects. Linux avoids this race by connecting through a file descriptor, but this system cannot.
 func (f *Files) SocketPath(p string) (at string, release func(), err error) {
-	if at, err = f.resolve(p); err != nil {
+	if at, err = f.absolutePath(p); err != nil {
 		return "", nil, err
 	}
 	if f.IsConfined() {

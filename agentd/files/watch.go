@@ -11,16 +11,16 @@ import (
 
 // WatchTarget is a directory to watch, or one entry in it.
 type WatchTarget struct {
-	Dir  *os.File // the open directory; the caller closes it
-	Path string   // its absolute path
-	Name string   // the entry to watch, or "" for the whole directory
+	Dir       *os.File // the open directory; the caller closes it
+	DirPath   string   // its absolute path
+	EntryName string   // the entry to watch, or "" for the whole directory
 }
 
 // OpenForWatch opens the directory at p or, if p is a file, its parent directory. It follows a symlink to a
 // directory. It refuses a symlink to a file, because watching the link's directory would miss changes to the
 // target.
 func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
-	at, err := f.resolve(p)
+	at, err := f.absolutePath(p)
 	if err != nil {
 		return nil, err
 	}
@@ -41,13 +41,13 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 		}
 	}
 
-	target := &WatchTarget{Path: at}
+	target := &WatchTarget{DirPath: at}
 	if !st.IsDir() {
-		target.Path, target.Name = parentDir(at), path.Base(at)
+		target.DirPath, target.EntryName = parentDir(at), path.Base(at)
 	}
 
-	if target.Dir, err = f.Tree.OpenFile(target.Path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
-		return nil, toRefusal(err, target.Path)
+	if target.Dir, err = f.Tree.OpenFile(target.DirPath, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
+		return nil, toRefusal(err, target.DirPath)
 	}
 
 	return target, nil

@@ -29,7 +29,7 @@ type machine struct {
 }
 
 func newMachine(t *testing.T, checks ...string) *machine {
-	m := &machine{t: t, unstick: make(chan struct{}), Keeper: &Keeper{Dir: t.TempDir(), FailingFile: t.TempDir() + "/note"}}
+	m := &machine{t: t, unstick: make(chan struct{}), Keeper: &Keeper{Dir: t.TempDir(), FailingNamesFile: t.TempDir() + "/note"}}
 	t.Cleanup(func() { close(m.unstick) })
 	for _, check := range checks {
 		name, content, _ := strings.Cut(check, "=")
@@ -40,11 +40,11 @@ func newMachine(t *testing.T, checks ...string) *machine {
 }
 
 func (m *machine) start() {
-	m.Keeper = &Keeper{Dir: m.Dir, FailingFile: m.FailingFile, RunCheck: m.run, IsPaused: m.paused.Load, OnBlockerChange: func() { m.changes.Add(1) }, Log: hclog.NewNullLogger()}
+	m.Keeper = &Keeper{Dir: m.Dir, FailingNamesFile: m.FailingNamesFile, RunCheck: m.run, IsPaused: m.paused.Load, OnBlockerChange: func() { m.changes.Add(1) }, Log: hclog.NewNullLogger()}
 	m.Init()
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var serving sync.WaitGroup
-	serving.Go(func() { m.Serve(ctx) })
+	serving.Go(func() { m.RunPeriodically(ctx) })
 	m.stop = func() {
 		cancel()
 		serving.Wait()
@@ -115,7 +115,7 @@ func TestRestartReportsNoRecovery(t *testing.T) {
 		os.Remove(m.Dir + "/b")
 		m.after(2*time.Minute, "a")
 		m.stop()
-		os.WriteFile(m.FailingFile, []byte(`["a`), 0o600)
+		os.WriteFile(m.FailingNamesFile, []byte(`["a`), 0o600)
 		m.start()
 		m.after(0)
 	})
@@ -137,13 +137,13 @@ func TestMachineWithoutChecksWaitsForPoll(t *testing.T) {
 		m := newMachine(t)
 		m.write("till", "critical")
 		m.after(time.Hour)
-		if _, err := os.Stat(m.FailingFile); m.runs.Load() > 0 || err == nil {
+		if _, err := os.Stat(m.FailingNamesFile); m.runs.Load() > 0 || err == nil {
 			t.Error("the keeper has worked by itself")
 		}
 
-		m.PollDir()
+		m.RescanDirIfIdle()
 		m.after(0)
-		m.PollDir() // this must not shorten the minute
+		m.RescanDirIfIdle() // this must not shorten the minute
 		m.after(time.Minute)
 		m.RunNow(t.Context())
 		m.after(0, "till")

@@ -15,7 +15,7 @@ import (
 )
 
 func inShim(t testing.TB) shim.HealthCheckJob {
-	return shim.HealthCheckJob{Program: programs.Dir(t, "agentd-shim") + "/agentd-shim"}
+	return shim.HealthCheckJob{ShimPath: programs.Dir(t, "agentd-shim") + "/agentd-shim"}
 }
 
 func script(t *testing.T, text string) string {

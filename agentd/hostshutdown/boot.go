@@ -14,12 +14,12 @@ var BootID = sync.OnceValue(systemBootID)
 
 // bootID joins the kernel's boot ID, the start time of the first process, and the mark of a soft reboot. The boot of a
 // container changes only the second, and a soft reboot only the third.
-func (m machine) bootID() string {
+func (m system) bootID() string {
 	id := m.readFile("proc/sys/kernel/random/boot_id")
 	if id == "" {
 		return ""
 	}
-	if ticks := m.initStartTime(); ticks != "" {
+	if ticks := m.initStartTicks(); ticks != "" {
 		id += "." + ticks
 	}
 	if soft := m.softRebootID(); soft > 0 {
@@ -28,8 +28,8 @@ func (m machine) bootID() string {
 	return id
 }
 
-// initStartTime returns the start time of the first process, in hundredths of a second since the kernel's boot, or "".
-func (m machine) initStartTime() string {
+// initStartTicks returns the start time of the first process, in hundredths of a second since the kernel's boot, or "".
+func (m system) initStartTicks() string {
 	stat := m.readFile("proc/1/stat") // see proc_pid_stat(5)
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	const startTime = 22 - 3 // the fields after the name begin with the third
@@ -40,17 +40,17 @@ func (m machine) initStartTime() string {
 }
 
 // justBooted reports whether the first process started less than five minutes ago.
-func (m machine) justBooted() bool {
+func (m system) justBooted() bool {
 	const windowS = 300
 	seconds, _, _ := strings.Cut(m.readFile("proc/uptime"), " ")
 	uptime, err := strconv.ParseFloat(seconds, 64)
-	ticks, _ := strconv.ParseFloat(m.initStartTime(), 64) // hidepid hides that process
+	ticks, _ := strconv.ParseFloat(m.initStartTicks(), 64) // hidepid hides that process
 	return err == nil && uptime-ticks/100 < windowS
 }
 
 // softRebootID returns a number that differs after each soft reboot, or 0 before the first one. reboot(8) makes a soft
 // reboot by itself if /run/nextroot has a system: see systemd-soft-reboot.service(8).
-func (m machine) softRebootID() uint64 {
+func (m system) softRebootID() uint64 {
 	if !m.hasSystemd() || !m.fileExists("usr/lib/systemd/system/soft-reboot.target") {
 		return 0
 	}
@@ -71,7 +71,7 @@ func (m machine) softRebootID() uint64 {
 }
 
 // outputWithRetry is for an answer that BootID keeps. Without it, a busy machine would miss its soft reboot.
-func (m machine) outputWithRetry(argv ...string) (answer string) {
+func (m system) outputWithRetry(argv ...string) (answer string) {
 	const attempts = 5
 	for range attempts {
 		if answer = m.commandOutput(argv...); answer != timedOutOutput {
@@ -93,9 +93,9 @@ func parseProperty(text, name string) (n uint64, found bool) {
 }
 
 // IsBooting reports whether the service manager is still starting the services of this boot. Only systemd and OpenRC say so.
-func IsBooting() bool { return thisMachine().isBooting() }
+func IsBooting() bool { return thisSystem().isBooting() }
 
-func (m machine) isBooting() bool {
+func (m system) isBooting() bool {
 	if !m.hasSystemd() {
 		level := m.readFile("run/openrc/softlevel")
 		return level == "sysinit" || level == "boot" || m.fileExists("run/openrc/rc.starting")

@@ -11,9 +11,9 @@ func systemBootID() string {
 	return id
 }
 
-// CanStartUnattended reports whether a program that starts now can have been started by the boot alone. A user's job starts at the
+// MayBeUnattendedStart reports whether a program that starts now can have been started by the boot alone. A user's job starts at the
 // login, so that requires automatic login, for which macOS keeps the password in this file.
-func CanStartUnattended() bool {
+func MayBeUnattendedStart() bool {
 	_, err := os.Stat("/etc/kcpassword")
 	return err == nil
 }

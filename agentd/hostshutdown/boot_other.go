@@ -2,7 +2,7 @@
 
 package hostshutdown
 
-func systemBootID() string { return thisMachine().bootID() }
+func systemBootID() string { return thisSystem().bootID() }
 
-// CanStartUnattended reports whether a program that starts now can have been started by the boot alone.
-func CanStartUnattended() bool { return thisMachine().justBooted() }
+// MayBeUnattendedStart reports whether a program that starts now can have been started by the boot alone.
+func MayBeUnattendedStart() bool { return thisSystem().justBooted() }

@@ -39,28 +39,28 @@ const (
 
 // IsPending reports whether the machine is shutting down, or has a shutdown scheduled within PendingWindow. Under systemd it runs
 // two short programs. If they give no answer, no shutdown is assumed, so that a broken D-Bus does not hold all orders.
-func IsPending(now time.Time) bool { return thisMachine().isPending(now) }
+func IsPending(now time.Time) bool { return thisSystem().isShutdownPending(now) }
 
 // IsUnderway reports whether the machine is shutting down.
-func IsUnderway(now time.Time) bool { return thisMachine().isUnderway(now) }
+func IsUnderway(now time.Time) bool { return thisSystem().isShutdownUnderway(now) }
 
-// machine is the source of the facts.
-type machine struct {
-	root          string                      // the root of the file system
+// system is the source of the facts.
+type system struct {
+	fsRoot        string                      // the root of the file system
 	commandOutput func(argv ...string) string // runs a program and returns its output
 }
 
-func thisMachine() machine { return machine{root: "/", commandOutput: commandOutput} }
+func thisSystem() system { return system{fsRoot: "/", commandOutput: commandOutput} }
 
-func (m machine) isPending(now time.Time) bool {
-	at, scheduled := parseSchedule(m.readFile("run/systemd/shutdown/scheduled"))
+func (m system) isShutdownPending(now time.Time) bool {
+	at, scheduled := parseScheduledShutdown(m.readFile("run/systemd/shutdown/scheduled"))
 	if scheduled && at.Sub(now).Abs() <= PendingWindow { // a time long past is left from a shutdown that failed
 		return true
 	}
-	return m.isUnderway(now)
+	return m.isShutdownUnderway(now)
 }
 
-func (m machine) isUnderway(now time.Time) bool {
+func (m system) isShutdownUnderway(now time.Time) bool {
 	if !m.hasSystemd() {
 		return m.isUnderwayWithoutSystemd(now)
 	}
@@ -79,13 +79,13 @@ func (m machine) isUnderway(now time.Time) bool {
 	return state == "stopping"
 }
 
-func (m machine) isUnderwayWithoutSystemd(now time.Time) bool {
+func (m system) isUnderwayWithoutSystemd(now time.Time) bool {
 	if level := m.readFile("run/openrc/softlevel"); level == "shutdown" || level == "reboot" {
 		return true
 	}
 	// shutdown(8) forbids logins for the last five minutes. An older file is an administrator's and means no shutdown.
 	for _, name := range []string{"run/nologin", "var/run/nologin", "etc/nologin"} {
-		if st, err := os.Stat(filepath.Join(m.root, name)); err == nil && st.ModTime().Sub(now).Abs() <= PendingWindow {
+		if st, err := os.Stat(filepath.Join(m.fsRoot, name)); err == nil && st.ModTime().Sub(now).Abs() <= PendingWindow {
 			return true
 		}
 	}
@@ -94,9 +94,9 @@ func (m machine) isUnderwayWithoutSystemd(now time.Time) bool {
 }
 
 // IsRebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
-func IsRebooting() bool { return thisMachine().isRebooting() }
+func IsRebooting() bool { return thisSystem().isRebooting() }
 
-func (m machine) isRebooting() bool {
+func (m system) isRebooting() bool {
 	if m.hasSystemd() {
 		jobs := m.commandOutput("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
 		return strings.Contains(jobs, ".target")
@@ -106,11 +106,11 @@ func (m machine) isRebooting() bool {
 
 // isOpenRCRebooting reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
 // too, so only its command line tells the two apart.
-func (m machine) isOpenRCRebooting() bool {
+func (m system) isOpenRCRebooting() bool {
 	if level := m.readFile("run/openrc/softlevel"); level != "shutdown" {
 		return level == "reboot"
 	}
-	processes, _ := fs.Glob(os.DirFS(m.root), "proc/[0-9]*") // the pattern is valid
+	processes, _ := fs.Glob(os.DirFS(m.fsRoot), "proc/[0-9]*") // the pattern is valid
 	return slices.ContainsFunc(processes, func(dir string) bool {
 		argv := strings.Split(m.readFile(dir+"/cmdline"), "\x00")
 		return filepath.Base(argv[0]) == "openrc" && slices.Contains(argv[1:], "reboot")
@@ -118,16 +118,16 @@ func (m machine) isOpenRCRebooting() bool {
 }
 
 // runLevel returns the current run level, or "" without sysvinit.
-func (m machine) runLevel() string {
+func (m system) runLevel() string {
 	if !m.fileExists("run/initctl") {
 		return ""
 	}
-	_, current, _ := strings.Cut(m.commandOutput(filepath.Join(m.root, "sbin/runlevel")), " ")
+	_, current, _ := strings.Cut(m.commandOutput(filepath.Join(m.fsRoot, "sbin/runlevel")), " ")
 	return current
 }
 
-// parseSchedule returns the time in logind's file of a scheduled shutdown. A dry run (shutdown -k) does not count.
-func parseSchedule(text string) (at time.Time, scheduled bool) {
+// parseScheduledShutdown returns the time in logind's file of a scheduled shutdown. A dry run (shutdown -k) does not count.
+func parseScheduledShutdown(text string) (at time.Time, scheduled bool) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		if name == "MODE" && strings.HasPrefix(value, "dry-") {
@@ -141,16 +141,16 @@ func parseSchedule(text string) (at time.Time, scheduled bool) {
 }
 
 // hasSystemd is sd_booted(3).
-func (m machine) hasSystemd() bool { return m.fileExists("run/systemd/system") }
+func (m system) hasSystemd() bool { return m.fileExists("run/systemd/system") }
 
-func (m machine) fileExists(name string) bool {
-	_, err := os.Stat(filepath.Join(m.root, name))
+func (m system) fileExists(name string) bool {
+	_, err := os.Stat(filepath.Join(m.fsRoot, name))
 	return err == nil
 }
 
 // readFile returns the beginning of a file, or "" if it cannot be read.
-func (m machine) readFile(name string) string {
-	f, err := os.Open(filepath.Join(m.root, name))
+func (m system) readFile(name string) string {
+	f, err := os.Open(filepath.Join(m.fsRoot, name))
 	if err != nil {
 		return ""
 	}

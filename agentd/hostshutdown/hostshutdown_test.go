@@ -9,10 +9,10 @@ import (
 )
 
 // machineWith returns a machine with these files, whose programs print these answers.
-func machineWith(t *testing.T, files, answers map[string]string) machine {
-	m := machine{root: t.TempDir(), commandOutput: func(argv ...string) string { return answers[filepath.Base(argv[0])] }}
+func machineWith(t *testing.T, files, answers map[string]string) system {
+	m := system{fsRoot: t.TempDir(), commandOutput: func(argv ...string) string { return answers[filepath.Base(argv[0])] }}
 	for file, text := range files {
-		file = filepath.Join(m.root, file)
+		file = filepath.Join(m.fsRoot, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func TestPending(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := machineWith(t, c.files, c.answers)
-			if got := m.isPending(now.Add(c.later)); got != c.want {
+			if got := m.isShutdownPending(now.Add(c.later)); got != c.want {
 				t.Errorf("got %v", got)
 			}
 		})
@@ -65,7 +65,7 @@ func FuzzDryRunIsNoSchedule(f *testing.F) {
 	f.Add("USEC=1\nMODE=reboot")
 	f.Add("USEC=99999999999999999999\n=")
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, scheduled := parseSchedule(text + "\nMODE=dry-halt\n"); scheduled {
+		if at, scheduled := parseScheduledShutdown(text + "\nMODE=dry-halt\n"); scheduled {
 			t.Errorf("got %v", at)
 		}
 	})
@@ -73,14 +73,14 @@ func FuzzDryRunIsNoSchedule(f *testing.F) {
 
 func TestSlowSystemdIsAskedAgain(t *testing.T) {
 	answers := []string{"v b false", timedOutOutput, "stopping"}
-	m := machine{root: t.TempDir(), commandOutput: func(...string) (answer string) {
+	m := system{fsRoot: t.TempDir(), commandOutput: func(...string) (answer string) {
 		answer, answers = answers[0], answers[1:]
 		return answer
 	}}
-	if err := os.MkdirAll(filepath.Join(m.root, "run/systemd/system"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(m.fsRoot, "run/systemd/system"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if !m.isUnderway(time.Now()) {
+	if !m.isShutdownUnderway(time.Now()) {
 		t.Error("the shutdown went unnoticed")
 	}
 }

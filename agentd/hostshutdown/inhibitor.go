@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// maxNamedInhibitors is how many holders Inhibitors names.
+// maxNamedInhibitors is how many holders DescribeInhibitors names.
 const maxNamedInhibitors = 5
 
-// Inhibitors names the programs that block a shutdown with an inhibitor lock of logind or with the lock of a package
+// DescribeInhibitors names the programs that block a shutdown with an inhibitor lock of logind or with the lock of a package
 // database, or returns "" if there are none. The text has no control characters. A lock that only delays does not count, because logind itself waits for it.
-func Inhibitors() string { return thisMachine().inhibitors() }
+func DescribeInhibitors() string { return thisSystem().describeInhibitors() }
 
 // inhibitorLockPattern matches one lock as busctl prints it: what, who, why, mode, UID and PID. See org.freedesktop.login1(5).
 // Older versions of busctl cannot print JSON.
 const inhibitorLockPattern = `"([a-z:-]*)" "((?:[^"\\]|\\.)*)" "((?:[^"\\]|\\.)*)" "([a-z-]*)" \d+ (\d{1,10})`
 
-func (m machine) inhibitors() string {
+func (m system) describeInhibitors() string {
 	list := m.commandOutput("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.login1.Manager", "ListInhibitors")
 	holders := m.packageLockHolders()

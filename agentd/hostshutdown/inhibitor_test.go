@@ -7,7 +7,7 @@ import (
 )
 
 func holdersIn(list string) string {
-	return machine{commandOutput: func(...string) string { return list }}.inhibitors()
+	return system{commandOutput: func(...string) string { return list }}.describeInhibitors()
 }
 
 func TestOnlyLocksThatBlockShutdownInhibit(t *testing.T) {

@@ -20,11 +20,11 @@ const surveyTimeout = 20 * time.Second
 
 func thisHost() agentpath.Host {
 	name, _ := os.Hostname() // on failure, the OS machine ID alone identifies the host
-	return agentpath.Host{MachineDigest: agentpath.MachineDigest(machineID()), Name: name}
+	return agentpath.Host{MachineDigest: agentpath.MachineDigest(osMachineID()), Name: name}
 }
 
-// survey describes the installations found in the parent directory of `data`.
-func survey(data string) (agentpath.Survey, error) {
+// surveySiblings describes the installations found in the parent directory of `data`.
+func surveySiblings(data string) (agentpath.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().MachineDigest)
 	if belongsToThisHost(computed) {
@@ -60,9 +60,9 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// Resolve is like agentpath.Resolve, but still finds this host's installation after the OS machine ID or
+// ResolveDirs is like agentpath.Resolve, but still finds this host's installation after the OS machine ID or
 // XDG_DATA_HOME has changed.
-func Resolve(f agentpath.Facts) (agentpath.Dirs, error) {
+func ResolveDirs(f agentpath.Facts) (agentpath.Dirs, error) {
 	d, err := agentpath.Resolve(f)
 	if err != nil || f.Scope != agentpath.ScopeUser || exists(filepath.Join(d.Data, agentpath.InstallationFile)) {
 		return d, err
@@ -81,7 +81,7 @@ func BelongsToOtherHost(data string) (bool, error) {
 		return false, nil
 	}
 
-	s, err := survey(data)
+	s, err := surveySiblings(data)
 	if err != nil || s.RunningDataDir(thisHost()) != data {
 		return err == nil, err
 	}
@@ -95,8 +95,8 @@ func BelongsToOtherHost(data string) (bool, error) {
 	return false, nil
 }
 
-// Claim records that the installation in `data` belongs to this host.
-func Claim(data string) error {
+// ClaimForThisHost records that the installation in `data` belongs to this host.
+func ClaimForThisHost(data string) error {
 	file, line := filepath.Join(data, agentpath.HostFile), thisHost().FileContent()
 	if have, _ := os.ReadFile(file); !agentpath.IsPerHostDir(data) || bytes.Equal(have, line) {
 		return nil
@@ -104,14 +104,14 @@ func Claim(data string) error {
 	return durable.WriteFile(file, line, 0o600)
 }
 
-// Adopt is like Claim, but refuses if the agent runs on another host, or if this host has another
+// AdoptFromOtherHost is like ClaimForThisHost, but refuses if the agent runs on another host, or if this host has another
 // installation.
-func Adopt(data string) error {
+func AdoptFromOtherHost(data string) error {
 	if !agentpath.IsPerHostDir(data) {
 		return nil
 	}
 
-	s, err := survey(data)
+	s, err := surveySiblings(data)
 	if err != nil {
 		return err
 	}
@@ -123,11 +123,11 @@ func Adopt(data string) error {
 		return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host", data)
 	}
 
-	return Claim(data)
+	return ClaimForThisHost(data)
 }
 
-// MarkShared records that the installation in `data` shares its home directory with another host.
-func MarkShared(data string) error {
+// MarkHomeShared records that the installation in `data` shares its home directory with another host.
+func MarkHomeShared(data string) error {
 	return os.WriteFile(filepath.Join(data, agentpath.SharedFile), nil, 0o600)
 }
 

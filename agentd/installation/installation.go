@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// LocalFacts returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
-func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
+// LocalPathFacts returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
+func LocalPathFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 	f := agentpath.Facts{
 		Scope:     agentpath.ScopeUser,
 		OS:        runtime.GOOS,
@@ -30,7 +30,7 @@ func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 		UID:       a.UID,
 		Home:      a.Home,
 		DataHome:  getenv("XDG_DATA_HOME"),
-		MachineID: machineID(),
+		MachineID: osMachineID(),
 	}
 
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
@@ -45,8 +45,8 @@ func LocalFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 // directories without the UUID that ioreg prints.
 const ioregTimeout = 30 * time.Second
 
-// machineID returns the operating system's machine ID for agentpath.Facts. The result is cached.
-var machineID = sync.OnceValue(func() string {
+// osMachineID returns the operating system's machine ID for agentpath.Facts. The result is cached.
+var osMachineID = sync.OnceValue(func() string {
 	if runtime.GOOS == "darwin" {
 		ctx, cancel := context.WithTimeout(context.Background(), ioregTimeout)
 		defer cancel()
@@ -67,13 +67,13 @@ var machineID = sync.OnceValue(func() string {
 	return ""
 })
 
-// Find returns an installation's directories. The optional arguments `data` and `run` override the data
-// directory and the runtime directory. By default, Find looks for the account's user-scope installation, then
+// FindDirs returns an installation's directories. The optional arguments `data` and `run` override the data
+// directory and the runtime directory. By default, FindDirs looks for the account's user-scope installation, then
 // for its system-scope installation, and then for the one that contains this program. If only the service record
-// cannot be read, Find returns the likely directories along with its error.
-func Find(a account.Account, getenv func(string) string, data, run string) (agentpath.Dirs, error) {
+// cannot be read, FindDirs returns the likely directories along with its error.
+func FindDirs(a account.Account, getenv func(string) string, data, run string) (agentpath.Dirs, error) {
 	if data == "" {
-		d, err := Resolve(LocalFacts(a, getenv))
+		d, err := ResolveDirs(LocalPathFacts(a, getenv))
 		if err != nil {
 			return d, err
 		}
@@ -99,14 +99,14 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 	}
 
 	if run == "" {
-		rec, err := ReadService(data)
+		rec, err := ReadServiceRecord(data)
 		switch {
 		case err == nil && rec.RuntimeDir != "":
 			run = rec.RuntimeDir
 		case err == nil || errors.Is(err, fs.ErrNotExist):
-			run = guessRuntimeDir(LocalFacts(a, getenv), data)
+			run = guessRuntimeDir(LocalPathFacts(a, getenv), data)
 		default:
-			return agentpath.Dirs{Data: data, Runtime: guessRuntimeDir(LocalFacts(a, getenv), data)}, err
+			return agentpath.Dirs{Data: data, Runtime: guessRuntimeDir(LocalPathFacts(a, getenv), data)}, err
 		}
 	}
 
@@ -124,8 +124,8 @@ func guessRuntimeDir(f agentpath.Facts, data string) string {
 	return filepath.Join(data, "run")
 }
 
-// ReadService reads the service record DATA/service.json.
-func ReadService(data string) (*wire.ServiceRecord, error) {
+// ReadServiceRecord reads the service record DATA/service.json.
+func ReadServiceRecord(data string) (*wire.ServiceRecord, error) {
 	b, err := os.ReadFile(filepath.Join(data, agentpath.ServiceFile))
 	if err != nil {
 		return nil, err
@@ -154,9 +154,9 @@ func PrepareRuntimeDir(run string) error {
 	return CheckPrivate(run)
 }
 
-// PrepareFallback returns the directory agentpath.Dirs.FallbackDir, ready for use. It fails if the directory is not
+// PrepareFallbackRuntimeDir returns the directory agentpath.Dirs.FallbackDir, ready for use. It fails if the directory is not
 // private.
-func PrepareFallback(d agentpath.Dirs) (string, error) {
+func PrepareFallbackRuntimeDir(d agentpath.Dirs) (string, error) {
 	dir := d.FallbackDir(runtime.GOOS)
 	if dir != d.Runtime {
 		os.Mkdir(dir, 0o700) // ignore the error: dir may exist already, and CheckPrivate fails if it is unusable

@@ -30,13 +30,13 @@ type File struct {
 func Open(path string) *File {
 	l := &File{path: path, subscribers: map[chan []byte]struct{}{}}
 	os.MkdirAll(filepath.Dir(path), 0o700)
-	l.append(nil)
+	l.rotateAndAppend(nil)
 	os.Chmod(path, 0o600)
 	return l
 }
 
-// append keeps the file open for one write only, because an open file would prevent a read-only remount.
-func (l *File) append(p []byte) {
+// rotateAndAppend keeps the file open for one write only, because an open file would prevent a read-only remount.
+func (l *File) rotateAndAppend(p []byte) {
 	if st, err := os.Stat(l.path); err == nil && st.Size()+int64(len(p)) > MaxSize {
 		os.Rename(l.path, l.path+".1")
 	}
@@ -53,7 +53,7 @@ func (l *File) append(p []byte) {
 func (l *File) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.append(p)
+	l.rotateAndAppend(p)
 	for ch := range l.subscribers {
 		select {
 		case ch <- bytes.Clone(p):

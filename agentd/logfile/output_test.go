@@ -24,7 +24,7 @@ func TestOnlyServiceLogIsLimited(t *testing.T) {
 		}
 		defer f.Close()
 
-		w := LimitOutput(f, serviceLog)
+		w := TruncatingWriter(f, serviceLog)
 		for range 5 {
 			if _, err := w.Write(make([]byte, MaxSize/2)); err != nil {
 				t.Fatal(err)

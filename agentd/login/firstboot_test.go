@@ -18,7 +18,7 @@ func TestOnlyUmaskOfFirstBootIsReplaced(t *testing.T) {
 		"the umask of a standard": {0o027, 0, "PATH=/bin", false},
 	} {
 		l := &wire.SSHLogin{Umask: c.umask, Env: []wire.Bytes{wire.Bytes(c.variable)}}
-		if got := isFromFirstBoot(l, c.uid); got != c.want {
+		if got := hasFirstBootUmask(l, c.uid); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

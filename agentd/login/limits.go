@@ -66,15 +66,15 @@ func commandOutput(ctx context.Context, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Limits compares a login's resource limits with those of this process. The zero value is ready to use.
-type Limits struct {
+// LimitComparer compares a login's resource limits with those of this process. The zero value is ready to use.
+type LimitComparer struct {
 	once          sync.Once
 	processLimits []wire.Limit
 }
 
-// Changes returns the resource limits that a child process must set to match the login stored in ctx. They are
+// LimitsToSet returns the resource limits that a child process must set to match the login stored in ctx. They are
 // capped at this process's hard limits, which the child cannot raise.
-func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
+func (c *LimitComparer) LimitsToSet(ctx context.Context) (changes []wire.Limit) {
 	l := fromContext(ctx)
 	if l == nil {
 		return nil

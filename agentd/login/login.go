@@ -2,7 +2,7 @@
 //
 // agentd is a service, so PAM and the login shell have not prepared its process. A user's SSH connection is a
 // real login. fleet runs `agentd login` once on each connection. That command captures its own variables, umask
-// and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
+// and limits (see Capture) and exchanges them for a token. Every session requested with the token inherits them.
 // Two users who share an account therefore never get each other's variables. Through sudo, the gateway does the same.
 //
 // Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Save).
@@ -18,7 +18,7 @@
 //     agent's service (see package oom).
 //   - `fleet update` neither creates nor changes the stored login. Without it, an order gets the umask and limits of
 //     the agent's service.
-//   - A login that a first-boot service has stored with its private umask gets the system's umask (see isFromFirstBoot).
+//   - A login that a first-boot service has stored with its private umask gets the system's umask (see hasFirstBootUmask).
 //
 // The package knows nothing about HTTP or how sessions start.
 package login
@@ -61,7 +61,7 @@ func isInherited(name, value string) bool {
 
 // InitialEnviron returns the environment that the process `pid` started with. It can include variables that a shell
 // does not pass on; for example, dash drops functions exported by bash. If that environment cannot be read,
-// it returns os.Environ().
+// it returns os.MergeEnviron().
 func InitialEnviron(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil || len(b) == 0 {
@@ -70,22 +70,22 @@ func InitialEnviron(pid int) []string {
 	return strings.Split(string(b), "\x00")
 }
 
-// Read returns this process's umask and limits, and the variables from env and from environment.d(5).
-func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
-	return read(home, env, InheritedLimits(ctx))
+// Capture returns this process's umask and limits, and the variables from env and from environment.d(5).
+func Capture(ctx context.Context, home string, env []string) *wire.SSHLogin {
+	return capture(home, env, InheritedLimits(ctx))
 }
 
-// ReadFromParent is like Read, with the InitialEnviron variables of the shell that has started this process.
-func ReadFromParent(ctx context.Context, home string, shell int) *wire.SSHLogin {
-	return ReadWithParentLimits(ctx, home, InitialEnviron(shell), shell)
+// CaptureFromParent is like Capture, with the InitialEnviron variables of the shell that has started this process.
+func CaptureFromParent(ctx context.Context, home string, shell int) *wire.SSHLogin {
+	return CaptureWithParentLimits(ctx, home, InitialEnviron(shell), shell)
 }
 
-// ReadWithParentLimits is like Read, but starts no process if it can read the limits of "shell", which has started this process.
-func ReadWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
-	return read(home, env, inheritedLimitsFrom(ctx, shell))
+// CaptureWithParentLimits is like Capture, but starts no process if it can read the limits of "shell", which has started this process.
+func CaptureWithParentLimits(ctx context.Context, home string, env []string, shell int) *wire.SSHLogin {
+	return capture(home, env, inheritedLimitsFrom(ctx, shell))
 }
 
-func read(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
+func capture(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
 	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: limits}
 	syscall.Umask(l.Umask)
 	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
@@ -142,7 +142,7 @@ func Load(data string) (*wire.SSHLogin, error) {
 	if json.Unmarshal(b, &l) != nil || Validate(&l) != nil {
 		return nil, fmt.Errorf("%s is damaged", agentpath.LoginFile)
 	}
-	if isFromFirstBoot(&l, os.Geteuid()) {
+	if hasFirstBootUmask(&l, os.Geteuid()) {
 		l.Umask = defaultUmask(readSystemFile(loginDefsFile))
 	}
 
@@ -169,11 +169,11 @@ func Umask(ctx context.Context, service int) int {
 	return service
 }
 
-// Environ returns the service's environment followed by the variables from the login in ctx. The last value of
+// MergeEnviron returns the service's environment followed by the variables from the login in ctx. The last value of
 // a variable wins. The service's PATH entries are appended to the login's, so that scripts still find programs
 // in those directories. If the login has a locale, the service's LC_ALL and similar variables are left out,
 // because they would override the login's LANG.
-func Environ(ctx context.Context, service []string) []string {
+func MergeEnviron(ctx context.Context, service []string) []string {
 	l := fromContext(ctx)
 	if l == nil {
 		return service

@@ -16,14 +16,14 @@ import (
 
 func TestPathKeepsDirectoriesOfService(t *testing.T) {
 	ctx := NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
-	if got := lookupEnv(Environ(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
+	if got := lookupEnv(MergeEnviron(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
 		t.Errorf("PATH is %s", got)
 	}
 }
 
 func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
 	for kv, want := range map[wire.Bytes]string{"LANG=fr_FR.UTF-8": "", "A=b": "POSIXde"} {
-		env := Environ(NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
+		env := MergeEnviron(NewContext(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
 		if got := lookupEnv(env, "LC_ALL") + lookupEnv(env, "LANGUAGE"); got != want {
 			t.Errorf("with %s, the session has %q", kv, env)
 		}
@@ -35,19 +35,19 @@ func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
 func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
 	for dir, want := range map[string]bool{"/home/dana/.docker/run": true, "/run/user/1000": false} {
 		kv := "XDG_RUNTIME_DIR=" + dir
-		if got := slices.Contains(Read(t.Context(), t.TempDir(), []string{kv}).Env, wire.Bytes(kv)); got != want {
+		if got := slices.Contains(Capture(t.Context(), t.TempDir(), []string{kv}).Env, wire.Bytes(kv)); got != want {
 			t.Errorf("%s is passed on: %v", kv, got)
 		}
 	}
 }
 
 func TestLimitsChangeOnlyWhereTheyCan(t *testing.T) {
-	var limits Limits
-	if got := limits.Changes(NewContext(t.Context(), &wire.SSHLogin{Limits: InheritedLimits(t.Context())})); got != nil {
+	var limits LimitComparer
+	if got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLogin{Limits: InheritedLimits(t.Context())})); got != nil {
 		t.Errorf("equal limits need the changes %v", got)
 	}
 	limits.processLimits = []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
-	got := limits.Changes(NewContext(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
+	got := limits.LimitsToSet(NewContext(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
 	if want := []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 20, Hard: 20}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -86,7 +86,7 @@ func TestOnlyUnintendedGroupsAreReported(t *testing.T) {
 		{"a container with other groups", false, []int{1, 2}, []int{1, 3}, []int{1, 3}, "<nil>"},
 		{"a change in that container", false, []int{1, 2, 4}, []int{1, 3, 4}, []int{1, 3, 5}, "&{[4] [5]}"},
 	} {
-		g := Groups{FromServiceManager: c.inherited}
+		g := GroupWatcher{FromServiceManager: c.inherited}
 		g.difference(c.own, c.atStart)
 		if got := fmt.Sprint(g.difference(c.own, c.now)); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
@@ -107,7 +107,7 @@ func TestLostGroupIsReportedAfterRestart(t *testing.T) { // R33
 		{"a start from a new login", []int{1, 9}, []int{1}, "<nil>"},
 		{"the group is now given on purpose", []int{1, 2, 9}, []int{1}, "<nil>"},
 	} {
-		g := Groups{File: file}
+		g := GroupWatcher{RecordFile: file}
 		if got := fmt.Sprint(g.difference(c.own, c.now)); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}

@@ -13,16 +13,16 @@ import (
 type Gate struct {
 	MachineID   func() string           // the machine ID
 	AudienceKey orderformat.AudienceKey // this machine's audience and key, which an order must match
-	Key         Opener
+	Decrypter   Opener
 	Verify      Verifier
 	// OneTimeKey returns the public and the private part of the admission's one-time key, or a nil key. It can be nil.
 	OneTimeKey func() (orderformat.AudienceKey, Opener)
 	// ApplyMemberLists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
-	// *NotStarted. It may be nil.
+	// *NotStartedError. It may be nil.
 	ApplyMemberLists func(text []byte, byFullSigner func() bool) error
 }
 
-// Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStarted error.
+// Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStartedError error.
 type Verifier func(namespace string, message, signature []byte) (wire.Signer, error)
 
 // Opener decrypts orders.
@@ -31,52 +31,52 @@ type Opener interface {
 	Decrypt(sealed []byte) ([]byte, error)
 }
 
-// Origin is what the machine knows of an admitted order besides its text.
-type Origin struct {
+// Provenance is what the machine knows of an admitted order besides its text.
+type Provenance struct {
 	wire.Signer
 	Ticket orderformat.Ticket
 }
 
-// Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
-// order's ID according to the plane. All errors have type *NotStarted.
-func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
+// OpenAndVerify decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
+// order's ID according to the plane. All errors have type *NotStartedError.
+func (g *Gate) OpenAndVerify(id string, sealed []byte) (*wire.Order, Provenance, error) {
 	audience := g.AudienceKey.Audience // a one-time key has another one
-	g = g.forKeyOf(sealed)
+	g = g.withMatchingKey(sealed)
 	text, opened, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
-		return nil, Origin{}, err
+		return nil, Provenance{}, err
 	}
 
 	o, err := wire.ParseOrder(text)
 	switch {
 	case err != nil, o.ID != id:
-		return nil, Origin{}, refusedError(wire.OrderUnreadable)
+		return nil, Provenance{}, refusedError(wire.OrderUnreadable)
 	case o.Machine != g.MachineID() || o.Audience != g.AudienceKey.Audience:
-		return nil, Origin{}, refusedError(wire.OrderNotForMachine)
+		return nil, Provenance{}, refusedError(wire.OrderNotForMachine)
 	case o.Recipient != g.AudienceKey.EncryptionKey:
-		return nil, Origin{}, refusedError(wire.OrderJournalLost)
+		return nil, Provenance{}, refusedError(wire.OrderJournalLost)
 	case !by.IsValidOn(audience):
-		return nil, Origin{}, refusedError(wire.OrderNotAllowed)
+		return nil, Provenance{}, refusedError(wire.OrderNotAllowed)
 	}
 
-	ticket, err := g.AudienceKey.Ticket(o, opened) // before confine changes the order
+	ticket, err := g.AudienceKey.Ticket(o, opened) // before applySignerLimits changes the order
 	if err != nil {
-		return nil, Origin{}, refusedError(wire.OrderUnreadable)
+		return nil, Provenance{}, refusedError(wire.OrderUnreadable)
 	}
 
 	if _, message, err := orderformat.ParseLeaf(opened); err == nil {
 		ticket.Evidence = orderformat.Evidence(message, by.Fingerprint, o)
 	}
 	if err := applySignerLimits(o, by); err != nil {
-		return nil, Origin{}, err
+		return nil, Provenance{}, err
 	}
 
-	return o, Origin{by, ticket}, nil
+	return o, Provenance{by, ticket}, nil
 }
 
-// AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
-func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
-	g = g.forKeyOf(sealed)
+// OpenAndVerifyStop decrypts and verifies a request to end the order `id`. All errors have type *NotStartedError.
+func (g *Gate) OpenAndVerifyStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
+	g = g.withMatchingKey(sealed)
 	text, _, by, err := g.decryptAndVerify(sealed)
 	if err != nil {
 		return nil, by, err
@@ -93,9 +93,9 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 	return s, by, nil
 }
 
-// DecryptEach decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
-func (g *Gate) DecryptEach(sealed []byte) ([]byte, error) {
-	archive, err := g.Key.Decrypt(sealed)
+// DecryptPerMachineFile decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
+func (g *Gate) DecryptPerMachineFile(sealed []byte) ([]byte, error) {
+	archive, err := g.Decrypter.Decrypt(sealed)
 	if err == nil || g.OneTimeKey == nil {
 		return archive, err
 	}
@@ -105,19 +105,19 @@ func (g *Gate) DecryptEach(sealed []byte) ([]byte, error) {
 	return nil, err
 }
 
-// forKeyOf returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
-func (g *Gate) forKeyOf(sealed []byte) *Gate {
+// withMatchingKey returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
+func (g *Gate) withMatchingKey(sealed []byte) *Gate {
 	if g.OneTimeKey == nil {
 		return g
 	}
 
 	other := *g
-	other.AudienceKey, other.Key = g.OneTimeKey()
-	if other.Key == nil {
+	other.AudienceKey, other.Decrypter = g.OneTimeKey()
+	if other.Decrypter == nil {
 		return g
 	}
 
-	if _, _, err := other.Key.Open(sealed); err != nil {
+	if _, _, err := other.Decrypter.Open(sealed); err != nil {
 		return g
 	}
 
@@ -126,7 +126,7 @@ func (g *Gate) forKeyOf(sealed []byte) *Gate {
 
 // decryptAndVerify decrypts a text, and returns it if a signer has signed it, alone or as a leaf of a batch's hash tree.
 func (g *Gate) decryptAndVerify(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
-	opened, signature, err := g.Key.Open(sealed)
+	opened, signature, err := g.Decrypter.Open(sealed)
 	if err != nil {
 		return nil, nil, by, refusedError(wire.OrderUnreadable)
 	}

@@ -57,7 +57,7 @@ func TestGateAdmitsOnlyOrdersForThisMachine(t *testing.T) { // R37, R46
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, err = w.r.Gate.Admit("a", w.signInBatch(text))
+		_, _, err = w.r.Gate.OpenAndVerify("a", w.signInBatch(text))
 		expectVerdict(t, name, err, c.want)
 	}
 }
@@ -78,7 +78,7 @@ func TestGateAdmitsOnlyStopsForThisOrder(t *testing.T) { // R43
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, err = w.r.Gate.AdmitStop("a", w.signInBatch(text))
+		_, _, err = w.r.Gate.OpenAndVerifyStop("a", w.signInBatch(text))
 		expectVerdict(t, name, err, c.want)
 	}
 }
@@ -91,7 +91,7 @@ func TestGateAppliesMemberListsBeforeCheckingSigner(t *testing.T) { // R49
 			byFull = byFullSigner()
 			return apply()
 		}
-		_, _, err = w.r.Gate.Admit("a", sealed)
+		_, _, err = w.r.Gate.OpenAndVerify("a", sealed)
 		return byFull, err
 	}
 
@@ -173,7 +173,7 @@ func TestRelayRequiresFullAccess(t *testing.T) { // R50
 		relay := relayUntil(until)
 
 		off := false
-		b.r.RelaysOff = func() bool { return off }
+		b.r.RelaysDisabled = func() bool { return off }
 		b.expect(b.hand("full", relay), "full running")
 		b.signer = wire.Signer{OrdersOnly: true}
 		b.expect(b.hand("orders", relay), "orders refused not_allowed")

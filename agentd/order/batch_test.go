@@ -242,8 +242,8 @@ func TestPickUpReturnsSessionOfOrder(t *testing.T) {
 		synctest.Wait()
 		b.plane.queue = []wire.OrderOffer{{ID: "a", Sealed: b.sign(b.newOrder("a", time.Hour))}}
 		began := time.Now()
-		session := b.r.PickUp(context.Background(), "a")
-		missing := b.r.PickUp(context.Background(), "b")
+		session := b.r.ClaimNow(context.Background(), "a")
+		missing := b.r.ClaimNow(context.Background(), "b")
 		synctest.Wait()
 		if b.sessions[session] == nil || missing != "" || time.Since(began) != 0 {
 			t.Errorf("sessions %q and %q after %v", session, missing, time.Since(began))
@@ -265,7 +265,7 @@ func TestResultSaysWhetherShutdownIsPending(t *testing.T) {
 func TestCanaryChecksInWhenPlaneAsks(t *testing.T) {
 	onBench(t, func(b bench) {
 		checkedIn := make(chan time.Time, 1)
-		b.r.CheckIn = func() { checkedIn <- time.Now() }
+		b.r.RequestCheckIn = func() { checkedIn <- time.Now() }
 		b.plane.checkInS = 15
 		b.hand("a", ordinary)
 		b.sessionOf("a").state = wire.SessionExited

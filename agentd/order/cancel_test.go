@@ -16,7 +16,7 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 
 	j, _, err := Open(file)
 	if err == nil {
-		err = j.RecordCancel(Name{o.Machine, o.ID}, now)
+		err = j.ForbidIfSignedBy(JournalKey{o.Machine, o.ID}, now)
 	}
 	if err == nil {
 		j, _, err = Open(file)
@@ -25,10 +25,10 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 		t.Fatal(err)
 	}
 
-	if why, _ := errors.AsType[*NotStarted](j.CheckCanStart(o, at(now))); why == nil || why.Code != wire.OrderStopped {
+	if why, _ := errors.AsType[*NotStartedError](j.CheckCanStart(o, at(now))); why == nil || why.Code != wire.OrderStopped {
 		t.Errorf("the cancelled order is not refused: %v", why)
 	}
-	if n := len(j.OpenOrders()); n != 0 {
+	if n := len(j.RunningOrUnconfirmed()); n != 0 {
 		t.Errorf("the plane would get %d reports", n)
 	}
 

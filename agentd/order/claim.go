@@ -13,50 +13,50 @@ import (
 
 // workload describes the orders that are currently running or starting.
 type workload struct {
-	orders           int
-	repairs          int             // how many of them have wire.Order.Repair
-	relays           int             // these do not count as orders
-	orderIDs         []string        // the IDs of these orders, for wire.OrderClaim.HaveOrders
-	workspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
-	hasExclusive     bool            // one of these orders allows no other work to run alongside it
-	// `hasUnreported` is true if an order failed to start and the plane has not been told yet.
-	hasUnreported bool
+	orderCount           int
+	repairCount          int             // how many of them have wire.Order.Repair
+	relayCount           int             // these do not count as orders
+	orderIDs             []string        // the IDs of these orders, for wire.OrderClaim.HaveOrders
+	busyWorkspaceDigests map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
+	hasExclusive         bool            // one of these orders allows no other work to run alongside it
+	// `hasUnreportedRefusal` is true if an order failed to start and the plane has not been told yet.
+	hasUnreportedRefusal bool
 }
 
 // workload returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
 // r.starting at any moment.
 func (r *Runner) workload() workload {
-	b := workload{workspaceDigests: map[string]bool{}}
+	b := workload{busyWorkspaceDigests: map[string]bool{}}
 	machine := r.Gate.MachineID()
-	add := func(n Name, workspaceDigest string, alone, repair, relay bool) {
-		if n.Machine == machine {
-			b.orderIDs = append(b.orderIDs, n.ID)
+	add := func(n JournalKey, workspaceDigest string, alone, repair, relay bool) {
+		if n.MachineID == machine {
+			b.orderIDs = append(b.orderIDs, n.OrderID)
 		}
 
 		if relay {
-			b.relays++
+			b.relayCount++
 			return
 		}
 
-		b.orders++
+		b.orderCount++
 		if repair {
-			b.repairs++
+			b.repairCount++
 			workspaceDigest = ""
 		}
 
 		b.hasExclusive = b.hasExclusive || alone
 		if workspaceDigest != "" {
-			b.workspaceDigests[workspaceDigest] = true
+			b.busyWorkspaceDigests[workspaceDigest] = true
 		}
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	b.hasUnreported = len(r.pendingReports) > 0
-	for n, e := range r.Journal.OpenOrders() {
+	b.hasUnreportedRefusal = len(r.notStartedReports) > 0
+	for n, e := range r.Journal.RunningOrUnconfirmed() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
-			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Relay)
+			add(n, e.WorkspaceDigest, e.RunsAlone, e.Repair, e.Relay)
 		}
 	}
 
@@ -75,7 +75,7 @@ func (r *Runner) holdReason(b workload) string {
 		return code
 	case b.hasExclusive:
 		return wire.CodeOrderAlone
-	case b.orders-b.repairs >= maxRunning:
+	case b.orderCount-b.repairCount >= maxRunning:
 		return wire.CodeBusy
 	}
 	return code
@@ -85,11 +85,11 @@ func (r *Runner) holdReason(b workload) string {
 // ordinary orders asks too, because the plane may have a repair or a stop for it, and shows the reason for the orders
 // that wait.
 func (r *Runner) shouldClaim() bool {
-	_, shifted := r.dayShift()
+	_, shifted := r.localTimeShift()
 	r.mu.Lock()
-	wanted := shifted || r.ordersAnnounced.Load() || !time.Now().Before(r.nextPollAt)
-	lastSentHolds := r.lastSentHolds
-	oldPlane := r.holdsIgnored.IsLikelyIgnored()
+	wanted := shifted || r.ordersMayBeWaiting.Load() || !time.Now().Before(r.nextPollAt)
+	lastSentHolds := r.lastSentHoldReason
+	oldPlane := r.planeIgnoresHolds.IsLikelyIgnored()
 	r.mu.Unlock()
 
 	if !wanted && lastSentHolds == "" {
@@ -109,20 +109,20 @@ func (r *Runner) shouldClaim() bool {
 }
 
 // claim asks the plane for one order or for stops, and acts on the answer.
-func (r *Runner) claim(ctx context.Context, p Plane) error {
+func (r *Runner) claim(ctx context.Context, p PlaneClient) error {
 	b := r.workload()
-	if b.hasUnreported {
+	if b.hasUnreportedRefusal {
 		// Report the order that failed to start before claiming another. Otherwise the plane would hand out the
 		// same order again and then ignore the failure report as outdated.
 		return nil
 	}
 
-	r.ordersAnnounced.Store(false) // clear it before the request, so that a check-in can set it again during the request
+	r.ordersMayBeWaiting.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
 		HaveOrders:      b.orderIDs,
-		BusyWorkspaces:  slices.Sorted(maps.Keys(b.workspaceDigests)),
-		Idle:            b.orders == 0 && r.Sessions.IsIdle(),
-		Stopped:         r.takeReceipts(),
+		BusyWorkspaces:  slices.Sorted(maps.Keys(b.busyWorkspaceDigests)),
+		Idle:            b.orderCount == 0 && r.Sessions.IsIdle(),
+		Stopped:         r.takeStopReceipts(),
 		SupportsRecalls: true,
 	}
 
@@ -133,14 +133,14 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		request.Holds = holds
 	}
 
-	shift, _ := r.dayShift()
+	shift, _ := r.localTimeShift()
 	request.DayShiftS = int32(shift / time.Second)
 	if request.Holds == "" { // so the plane's time is known, and the disk has room
 		r.Journal.Prune(r.clocks().Earliest())
 	}
 
 	offer, err := p.ClaimOrder(ctx, request)
-	if isRejected(err) { // this version of the plane does not support orders
+	if isPermanentRejection(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil
 	}
 	if err != nil {
@@ -149,15 +149,15 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 
 	r.mu.Lock()
 	r.nextPollAt = time.Now().Add(pollDelay(offer))
-	r.lastSentHolds = holds
-	r.lastSentDayShift = shift
-	r.holdsIgnored.RecordOffer(offer.SupportsBatches)
+	r.lastSentHoldReason = holds
+	r.lastSentTimeShift = shift
+	r.planeIgnoresHolds.RecordBatchSupport(offer.SupportsBatches)
 	r.mu.Unlock()
 
-	r.acceptStops(ctx, offer.Stops)
-	r.answerRecalls(offer.Recalls)
-	if wire.IsOrderID(offer.ID) && r.acceptOffer(ctx, offer) && offer.More {
-		r.ordersAnnounced.Store(true)
+	r.verifyAndApplyStops(ctx, offer.Stops)
+	r.queueRecallAnswers(offer.Recalls)
+	if wire.IsOrderID(offer.ID) && r.startOrRefuseOffer(ctx, offer) && offer.More {
+		r.ordersMayBeWaiting.Store(true)
 	}
 
 	return nil
@@ -174,39 +174,39 @@ func pollDelay(offer *wire.OrderOffer) time.Duration {
 	return never // an idle machine does not poll; a check-in says when orders are waiting
 }
 
-// acceptOffer starts an order that the plane has handed out, or queues a report that says why the order cannot
+// startOrRefuseOffer starts an order that the plane has handed out, or queues a report that says why the order cannot
 // start. It returns false if the order is postponed. The caller then stops claiming orders, because the
 // next ones might be postponed for the same reason.
-func (r *Runner) acceptOffer(ctx context.Context, offer *wire.OrderOffer) bool {
-	o, by, err := r.Gate.Admit(offer.ID, offer.Sealed)
+func (r *Runner) startOrRefuseOffer(ctx context.Context, offer *wire.OrderOffer) bool {
+	o, by, err := r.Gate.OpenAndVerify(offer.ID, offer.Sealed)
 	if err != nil {
 		r.warnOnChange("the plane sent an order that this machine does not accept", err)
-		return r.queueRefusal(offer.ID, offer.ClaimNumber, err)
+		return r.queueNotStartedReport(offer.ID, offer.ClaimNumber, err)
 	}
 
-	n := Name{o.Machine, o.ID}
+	n := JournalKey{o.Machine, o.ID}
 	s := startingOrder{workspaceDigest: r.Gate.AudienceKey.WorkspaceDigest(o), isExclusive: excludesOthers(o), isRepair: o.Repair, isRelay: o.Relay != nil,
-		claim: offer.ClaimNumber, fetchedAt: r.clocksFor(o, by.Signer), origin: by}
+		claimNumber: offer.ClaimNumber, fetchedAt: r.clocksFor(o, by.Signer), origin: by}
 	b := r.workload()
 
 	err = r.Journal.CheckCanStart(o, s.fetchedAt)
 	switch {
 	case errors.Is(err, errAlreadyJournaled):
-		r.reportAgain(n)
+		r.queueStatusResend(n)
 		return true
 	case slices.Contains(b.orderIDs, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	}
 
 	// A blocker comes first, because the other verdicts need the plane's time.
-	err = cmp.Or(r.checkBlockers(o), r.checkRelay(o, by.Signer), checkSignerExpiry(by.Signer, s.fetchedAt), r.checkAuthor(o), err,
+	err = cmp.Or(r.checkBlockers(o), r.checkRelayAllowed(o, by.Signer), checkSignerExpiry(by.Signer, s.fetchedAt), r.checkAuthor(o), err,
 		r.checkWindow(o), r.checkSurvivesReboot(o), b.checkCapacity(o, s.workspaceDigest))
 	if err != nil {
 		r.warnOnChange("did not start order "+o.ID, err)
-		return r.queueRefusal(o.ID, offer.ClaimNumber, err)
+		return r.queueNotStartedReport(o.ID, offer.ClaimNumber, err)
 	}
 
-	ctx, s.cancel = context.WithCancelCause(withSigner(ctx, by.Signer))
+	ctx, s.cancelPreparation = context.WithCancelCause(withSigner(ctx, by.Signer))
 	r.mu.Lock()
 	r.starting[n] = s
 	r.mu.Unlock()
@@ -219,7 +219,7 @@ func (r *Runner) acceptOffer(ctx context.Context, offer *wire.OrderOffer) bool {
 // of a change, or build on a change that is then undone.
 func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 
-// checkBlockers returns a NotStarted error if a blocker holds this order.
+// checkBlockers returns a NotStartedError error if a blocker holds this order.
 func (r *Runner) checkBlockers(o *wire.Order) error {
 	code := r.BlockerCode()
 	switch {
@@ -233,19 +233,19 @@ func (r *Runner) checkBlockers(o *wire.Order) error {
 	return waitingError(code)
 }
 
-// checkCapacity returns a NotStarted error if the order cannot start beside the running ones.
+// checkCapacity returns a NotStartedError error if the order cannot start beside the running ones.
 func (b workload) checkCapacity(o *wire.Order, workspaceDigest string) error {
-	ordinary := b.orders - b.repairs
+	ordinary := b.orderCount - b.repairCount
 	switch {
-	case o.Relay != nil && b.relays >= maxRelays, o.Relay == nil && o.Repair && b.repairs >= maxRepairs:
+	case o.Relay != nil && b.relayCount >= maxRelays, o.Relay == nil && o.Repair && b.repairCount >= maxRepairs:
 		return waitingError(wire.CodeBusy)
 	case o.Repair:
 		return nil
 	case b.hasExclusive:
 		return waitingError(wire.CodeOrderAlone)
-	case b.workspaceDigests[workspaceDigest]:
+	case b.busyWorkspaceDigests[workspaceDigest]:
 		return waitingError(wire.CodeWorkspaceBusy)
-	case ordinary >= maxRunning, o.Alone && b.orders > 0:
+	case ordinary >= maxRunning, o.Alone && b.orderCount > 0:
 		return waitingError(wire.CodeBusy)
 	case o.InTurn && ordinary > 0:
 		return waitingError(wire.OrderWaitsTurn)
@@ -254,31 +254,31 @@ func (b workload) checkCapacity(o *wire.Order, workspaceDigest string) error {
 	return nil
 }
 
-// reportAgain makes the runner resend the status of an order that is already in the journal. The plane offers
+// queueStatusResend makes the runner resend the status of an order that is already in the journal. The plane offers
 // such an order again only if it missed the previous report.
-func (r *Runner) reportAgain(n Name) {
-	r.Journal.SetConfirmed(n, false)
+func (r *Runner) queueStatusResend(n JournalKey) {
+	r.Journal.SetResultConfirmed(n, false)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.renewAt, n)
+	delete(r.leaseRenewAt, n)
 }
 
-// queueRefusal queues a report that says why an order cannot start. It returns true if the refusal is final, and
+// queueNotStartedReport queues a report that says why an order cannot start. It returns true if the refusal is final, and
 // false if the order is only postponed.
-func (r *Runner) queueRefusal(id string, claim int64, err error) bool {
-	var why *NotStarted
+func (r *Runner) queueNotStartedReport(id string, claim int64, err error) bool {
+	var why *NotStartedError
 	if !errors.As(err, &why) {
-		why = &NotStarted{wire.OrderWaiting, wire.CodeSessionUnusable}
+		why = &NotStartedError{wire.OrderWaiting, wire.CodeSessionUnusable}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pendingReports = append(r.pendingReports, pendingReport{id, wire.OrderReport{State: why.State, ClaimNumber: claim, Code: why.Code}})
+	r.notStartedReports = append(r.notStartedReports, notStartedReport{id, wire.OrderReport{State: why.State, ClaimNumber: claim, Code: why.Code}})
 	return why.State != wire.OrderWaiting
 }
 
 // start runs an order in a new session. It writes the session ID to the journal before creating the session.
-func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s startingOrder) {
-	defer s.cancel(nil)
+func (r *Runner) start(ctx context.Context, o *wire.Order, n JournalKey, s startingOrder) {
+	defer s.cancelPreparation(nil)
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
@@ -290,20 +290,20 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s startingOrd
 			return err
 		}
 		written = true
-		return r.announceStart(ctx, n, onDisk && !r.diskForgets())
+		return r.reportStartInAdvance(ctx, n, onDisk && !r.diskResetsOnReboot())
 	})
-	if err == nil || (written && errors.Is(err, ErrUnclear)) {
+	if err == nil || (written && errors.Is(err, ErrSessionMayExist)) {
 		r.Log.Info("an order started", "order", o.ID, "session", session)
 		err = nil
 	} else {
 		if written {
-			r.Journal.Abandon(n) // if this cannot write the journal, pollSessions() writes it later
+			r.Journal.RemoveUnstarted(n) // if this cannot write the journal, pollSessions() writes it later
 			r.mu.Lock()
-			delete(r.renewAt, n)
+			delete(r.leaseRenewAt, n)
 			r.mu.Unlock()
 		}
 		if context.Cause(ctx) != errStopped { // the stop has a report of its own
-			r.queueRefusal(o.ID, s.claim, err)
+			r.queueNotStartedReport(o.ID, s.claimNumber, err)
 		}
 	}
 

@@ -36,7 +36,7 @@ func (r *Runner) clocksFor(o *wire.Order, by wire.Signer) Clocks {
 	return c
 }
 
-func (c Clocks) agree() bool { return c.Machine.Sub(c.Plane).Abs() < clockSkewThreshold }
+func (c Clocks) withinSkewThreshold() bool { return c.Machine.Sub(c.Plane).Abs() < clockSkewThreshold }
 
 // Earliest returns the time that both clocks have reached.
 func (c Clocks) Earliest() time.Time {
@@ -54,7 +54,7 @@ func (c Clocks) checkBefore(limit time.Time, code string) error {
 		return refusedError(code)
 	case c.Machine.Before(limit):
 		return nil
-	case c.agree():
+	case c.withinSkewThreshold():
 		return refusedError(code)
 	}
 	return waitingError(wire.CodeClockSkew)

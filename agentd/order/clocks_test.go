@@ -78,7 +78,7 @@ func TestOneWrongClockMakesJournalForgetNothing(t *testing.T) { // R38
 		}{{year, 0, false}, {0, year, false}, {year - 90*time.Second, year, true}} {
 			b.ahead, b.planeAhead = c.machine, c.plane
 			b.offer(wire.OrderOffer{})
-			if _, known := b.r.Journal.Lookup(Name{thisMachine, "old"}); known == c.forgets {
+			if _, known := b.r.Journal.Lookup(JournalKey{thisMachine, "old"}); known == c.forgets {
 				t.Errorf("%+v: known is %t", c, known)
 			}
 		}
@@ -103,7 +103,7 @@ func TestFullJournalTakesRepairs(t *testing.T) { // R43
 	j := w.r.Journal
 	fill := func(entries int) {
 		for i := len(j.orders); i < entries; i++ {
-			j.orders[Name{thisMachine, fmt.Sprint(i)}] = Entry{State: wire.OrderDone}
+			j.orders[JournalKey{thisMachine, fmt.Sprint(i)}] = JournalEntry{State: wire.OrderDone}
 		}
 	}
 

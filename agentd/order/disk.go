@@ -8,10 +8,10 @@ import (
 // maxFile limits the size of the journal's file, in bytes. A full journal is smaller.
 const maxFile = 16 << 20
 
-// DiskFile is the path of the journal. It implements File.
+// DiskFile is the path of the journal. It implements JournalFile.
 type DiskFile string
 
-func (d DiskFile) Read() ([]byte, error)     { return durable.ReadPrivate(string(d), maxFile) }
-func (d DiskFile) Create(data []byte) error  { return durable.CreateFile(string(d), data, 0o600) }
-func (d DiskFile) Replace(data []byte) error { return durable.WriteFile(string(d), data, 0o600) }
-func (d DiskFile) Rescue(data []byte) error  { return reserve.WriteFile(string(d), data) }
+func (d DiskFile) Read() ([]byte, error)                 { return durable.ReadPrivate(string(d), maxFile) }
+func (d DiskFile) Create(data []byte) error              { return durable.CreateFile(string(d), data, 0o600) }
+func (d DiskFile) Replace(data []byte) error             { return durable.WriteFile(string(d), data, 0o600) }
+func (d DiskFile) ReplaceUsingReserve(data []byte) error { return reserve.WriteFile(string(d), data) }

@@ -8,7 +8,7 @@ import (
 
 func TestJournalFileIsPrivate(t *testing.T) { // R37
 	d := DiskFile(filepath.Join(t.TempDir(), "orders"))
-	for i, write := range []func([]byte) error{d.Create, d.Replace, d.Rescue} {
+	for i, write := range []func([]byte) error{d.Create, d.Replace, d.ReplaceUsingReserve} {
 		if err := write([]byte("key")); err != nil {
 			t.Fatal(err)
 		}

@@ -10,8 +10,8 @@ import (
 // them, and the machine needs the rest of its credit for check-ins.
 const minDownloadReportInterval = 5 * time.Second
 
-// recordDownload makes the runner report a running order again when its download has changed.
-func (r *Runner) recordDownload(n Name, d wire.OrderDownload) {
+// recordDownloadProgress makes the runner report a running order again when its download has changed.
+func (r *Runner) recordDownloadProgress(n JournalKey, d wire.OrderDownload) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.progress[n]
@@ -21,7 +21,7 @@ func (r *Runner) recordDownload(n Name, d wire.OrderDownload) {
 	p.download = d
 	r.progress[n] = p
 	r.downloadReportedAt = time.Now()
-	delete(r.renewAt, n)
+	delete(r.leaseRenewAt, n)
 }
 
 // reportedDownload returns the value for wire.OrderReport.Download.

@@ -14,33 +14,35 @@ const (
 	confirmTimeout = time.Minute
 )
 
-func (r *Runner) diskForgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
+func (r *Runner) diskResetsOnReboot() bool {
+	return r.DiskResetsOnReboot != nil && r.DiskResetsOnReboot()
+}
 
-// checkSurvivesReboot returns a NotStarted error if the order must go on after a boot that will erase it.
+// checkSurvivesReboot returns a NotStartedError error if the order must go on after a boot that will erase it.
 func (r *Runner) checkSurvivesReboot(o *wire.Order) error {
-	if o.Phases != nil && o.Phases.Reboot && r.diskForgets() {
+	if o.Phases != nil && o.Phases.Reboot && r.diskResetsOnReboot() {
 		return refusedError(wire.CodeDiskForgets)
 	}
 	return nil
 }
 
-// announceStart reports an order as running before its session exists. Unless the journal will remember the order after
-// a boot, it returns a NotStarted error if the plane has not confirmed the report.
-func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) error {
+// reportStartInAdvance reports an order as running before its session exists. Unless the journal will remember the order after
+// a boot, it returns a NotStartedError error if the plane has not confirmed the report.
+func (r *Runner) reportStartInAdvance(ctx context.Context, n JournalKey, remembered bool) error {
 	limit := confirmTimeout
 	if remembered {
 		limit = announceTimeout
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if r.confirmStart(limited, n) || remembered {
+	if r.sendStartReport(limited, n) || remembered {
 		return nil
 	}
 	return waitingError(wire.OrderWaitsCheckIn)
 }
 
-// confirmStart reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.
-func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
+// sendStartReport reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.
+func (r *Runner) sendStartReport(ctx context.Context, n JournalKey) bool {
 	if !r.planeReachable.Load() {
 		return false
 	}
@@ -50,7 +52,7 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 		return false
 	}
 
-	lease, err := p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
+	lease, err := p.ReportOrder(ctx, n.OrderID, wire.OrderReport{State: wire.OrderRunning})
 	if err != nil || lease.LeaseS <= 0 {
 		return false
 	}
@@ -58,6 +60,6 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay))
+	r.leaseRenewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay))
 	return true
 }

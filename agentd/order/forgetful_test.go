@@ -25,7 +25,7 @@ func (p startWatcher) ReportOrder(ctx context.Context, id string, r wire.OrderRe
 }
 
 func (b bench) onStartReport(onStart func() error) {
-	b.r.Dial = func() (Plane, error) { return startWatcher{b.plane, onStart}, nil }
+	b.r.Dial = func() (PlaneClient, error) { return startWatcher{b.plane, onStart}, nil }
 }
 
 func TestStartIsReportedBeforeSessionExists(t *testing.T) { // R38
@@ -48,7 +48,7 @@ func TestOnlyPermanentJournalStartsOrderWithoutConfirmation(t *testing.T) { // R
 	} {
 		onBench(t, func(b bench) {
 			b.readOnly = c.readOnly
-			b.r.DiskForgets = func() bool { return c.forgets }
+			b.r.DiskResetsOnReboot = func() bool { return c.forgets }
 			b.onStartReport(func() error { return errNetwork })
 			b.hand("fix", repair)
 			if started := b.sessionOf("fix") != nil; started != c.starts {
@@ -83,7 +83,7 @@ func reboots(o *wire.Order) {
 
 func TestForgetfulMachinePromisesNothingAcrossBoot(t *testing.T) {
 	onBench(t, func(b bench) {
-		b.r.DiskForgets = func() bool { return true }
+		b.r.DiskResetsOnReboot = func() bool { return true }
 		b.expect(b.hand("kernel", reboots), "kernel refused disk_forgets")
 		recall := wire.OrderRecall{ID: "old", SubmittedAt: wire.Time{Time: b.now}, ExpiresAt: wire.Time{Time: b.now.Add(time.Hour)}}
 		b.expect(b.offer(wire.OrderOffer{Recalls: []wire.OrderRecall{recall}}), "old refused journal_lost")
@@ -101,7 +101,7 @@ func TestRepairStartsOnFullDisk(t *testing.T) { // R38, R43
 		b.expect(b.hand("second", repair), "second running")
 		afterBoot := openJournal(t, b.world)
 		for id, onDisk := range map[string]bool{"first": true, "second": false} {
-			if _, known := afterBoot.Lookup(Name{thisMachine, id}); known != onDisk || b.sessionOf(id) == nil {
+			if _, known := afterBoot.Lookup(JournalKey{thisMachine, id}); known != onDisk || b.sessionOf(id) == nil {
 				t.Errorf("%s: on the disk %t, session %v", id, known, b.sessionOf(id))
 			}
 		}

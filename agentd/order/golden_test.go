@@ -8,5 +8,5 @@ import (
 
 // Later versions of agentd must be able to read the journal.
 func TestJournalKeepsItsFormat(t *testing.T) {
-	golden.Documents(t, map[string]any{"journal": document{Schema: journalSchema}})
+	golden.Documents(t, map[string]any{"journal": journalDocument{Schema: journalSchema}})
 }

@@ -29,88 +29,88 @@ const (
 	maxExtraRepairs    = 1024
 )
 
-// File stores the journal. After a crash or an error during Create or Replace, it has either the complete
+// JournalFile stores the journal. After a crash or an error during Create or Replace, it has either the complete
 // old content or the complete new content.
-type File interface {
-	Read() ([]byte, error)     // the error wraps fs.ErrNotExist if there is no file
-	Create(data []byte) error  // the error wraps fs.ErrExist if the file already exists
-	Replace(data []byte) error // returns after the new content is durable
-	Rescue(data []byte) error  // like Replace, but uses the reserve of a full disk
+type JournalFile interface {
+	Read() ([]byte, error)                 // the error wraps fs.ErrNotExist if there is no file
+	Create(data []byte) error              // the error wraps fs.ErrExist if the file already exists
+	Replace(data []byte) error             // returns after the new content is durable
+	ReplaceUsingReserve(data []byte) error // like Replace, but uses the reserve of a full disk
 }
 
 // Journal remembers the orders that the machine has started. It is safe for concurrent use.
 type Journal struct {
-	file File
+	file JournalFile
 
-	key       secret.Text // the private key (orderformat.Key) as text; to save memory, it is parsed only when an order arrives
-	recipient string
+	privateKey    secret.Text // the private key (orderformat.Key) as text; to save memory, it is parsed only when an order arrives
+	encryptionKey string
 
-	mu          sync.Mutex
-	expiryFloor time.Time // orders that expire before this time are refused, because they may have run and been forgotten
-	orders      map[Name]Entry
-	unsaved     bool // the file may lack the latest changes
+	mu                sync.Mutex
+	expiryFloor       time.Time // orders that expire before this time are refused, because they may have run and been forgotten
+	orders            map[JournalKey]JournalEntry
+	hasUnsavedChanges bool // the file may lack the latest changes
 	// storedDigest is the digest of the file as it was last read or written.
 	storedDigest [sha256.Size]byte
 }
 
-// Name identifies an order in the journal. It includes the machine ID, because order IDs can repeat after a
+// JournalKey identifies an order in the journal. It includes the machine ID, because order IDs can repeat after a
 // machine is deleted and admitted again under a new ID.
-type Name struct{ Machine, ID string }
+type JournalKey struct{ MachineID, OrderID string }
 
 // MarshalText implements encoding.TextMarshaler.
-func (n Name) MarshalText() ([]byte, error) { return []byte(n.Machine + "/" + n.ID), nil }
+func (n JournalKey) MarshalText() ([]byte, error) { return []byte(n.MachineID + "/" + n.OrderID), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (n *Name) UnmarshalText(b []byte) error {
+func (n *JournalKey) UnmarshalText(b []byte) error {
 	const split = len("m_") + 26
 	if len(b) <= split || b[split] != '/' || !wire.IsMachineID(string(b[:split])) || !wire.IsOrderID(string(b[split+1:])) {
 		return errors.New("malformed order name")
 	}
-	n.Machine, n.ID = string(b[:split]), string(b[split+1:])
+	n.MachineID, n.OrderID = string(b[:split]), string(b[split+1:])
 	return nil
 }
 
-// Entry is what the journal remembers about an order.
-type Entry struct {
-	Session string `json:"session"`
+// JournalEntry is what the journal remembers about an order.
+type JournalEntry struct {
+	SessionID string `json:"session"`
 	// State is wire.OrderRunning, OrderDone or OrderInterrupted. It is OrderRefused, and there is no session, if a
 	// person stopped the order before it started.
 	State           string `json:"state"`
 	Exit            *int   `json:"exit,omitempty"`
-	Confirmed       bool   `json:"confirmed,omitempty"` // the plane knows how the order ended
+	ResultConfirmed bool   `json:"confirmed,omitempty"` // the plane knows how the order ended
 	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
-	Alone           bool   `json:"alone,omitempty"`     // see excludesOthers
+	RunsAlone       bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
 	// Released agents ignore the next six fields, and drop them when they write the journal.
-	Code      string             `json:"code,omitempty"`  // why the order was cut off or refused
-	Phase     string             `json:"phase,omitempty"` // the phase in which it has failed
-	Repair    bool               `json:"repair,omitempty"`
-	Relay     bool               `json:"meeting,omitempty"`
-	Signer    string             `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
-	Ticket    orderformat.Ticket `json:"ticket,omitzero"`
-	SignedAt  wire.Time          `json:"signed_at"`
-	ExpiresAt wire.Time          `json:"expires_at"`
+	Code          string             `json:"code,omitempty"`  // why the order was cut off or refused
+	FailedPhase   string             `json:"phase,omitempty"` // the phase in which it has failed
+	Repair        bool               `json:"repair,omitempty"`
+	Relay         bool               `json:"meeting,omitempty"`
+	LimitedSigner string             `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
+	Ticket        orderformat.Ticket `json:"ticket,omitzero"`
+	SignedAt      wire.Time          `json:"signed_at"`
+	ExpiresAt     wire.Time          `json:"expires_at"`
 }
 
-// document is the content of the file.
-type document struct {
-	Schema    string         `json:"schema"`
-	Key       string         `json:"key"`
-	Recipient string         `json:"recipient"` // the public key
-	Floor     wire.Time      `json:"floor,omitzero"`
-	Orders    map[Name]Entry `json:"orders"`
+// journalDocument is the content of the file.
+type journalDocument struct {
+	Schema      string                      `json:"schema"`
+	PrivateKey  string                      `json:"key"`
+	Recipient   string                      `json:"recipient"` // the public key
+	ExpiryFloor wire.Time                   `json:"floor,omitzero"`
+	Orders      map[JournalKey]JournalEntry `json:"orders"`
 }
 
-// NotStarted is the error for an order that the machine does not start.
-type NotStarted struct {
+// NotStartedError is the error for an order that the machine does not start.
+type NotStartedError struct {
 	State string // wire.OrderRefused, or wire.OrderWaiting if the order can start later
 	Code  string
 }
 
-func (e *NotStarted) Error() string { return "cannot start the order: " + e.Code }
+func (e *NotStartedError) Error() string { return "cannot start the order: " + e.Code }
 
-func refusedError(code string) error { return &NotStarted{wire.OrderRefused, code} }
-func waitingError(code string) error { return &NotStarted{wire.OrderWaiting, code} }
+func refusedError(code string) error { return &NotStartedError{wire.OrderRefused, code} }
+func waitingError(code string) error { return &NotStartedError{wire.OrderWaiting, code} }
 
 // errAlreadyJournaled is the error for an order that the machine has already started, or that a person has stopped.
 var errAlreadyJournaled = errors.New("the order is already in the journal")
@@ -118,7 +118,7 @@ var errAlreadyJournaled = errors.New("the order is already in the journal")
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
 // created=true. If Open cannot read the file, it returns an error and changes nothing, because the file may
 // contain an intact journal.
-func Open(f File) (_ *Journal, created bool, err error) {
+func Open(f JournalFile) (_ *Journal, created bool, err error) {
 	j := &Journal{file: f}
 	b, err := f.Read()
 	if err == nil {
@@ -139,7 +139,7 @@ func Open(f File) (_ *Journal, created bool, err error) {
 		return nil, false, err
 	}
 
-	j.key, j.recipient, j.expiryFloor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[Name]Entry{}
+	j.privateKey, j.encryptionKey, j.expiryFloor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[JournalKey]JournalEntry{}
 	fresh := j.encode()
 	j.storedDigest = sha256.Sum256(fresh)
 
@@ -162,7 +162,7 @@ var errDamaged = errors.New("the order journal is damaged")
 // decode fills the journal from the content of the file. Its errors do not quote the content, which includes the
 // private key.
 func (j *Journal) decode(b []byte) error {
-	var d document
+	var d journalDocument
 	content, sum, hasSum := bytes.Cut(b, []byte(checksumPrefix))
 	if json.Unmarshal(b, &d) != nil || (hasSum && string(sum) != checksumSuffix(content)) {
 		return errDamaged
@@ -170,21 +170,21 @@ func (j *Journal) decode(b []byte) error {
 	if d.Schema != journalSchema && d.Schema != "" {
 		return errors.New("the order journal was written by a newer version of agentd")
 	}
-	if d.Key == "" || d.Recipient == "" {
+	if d.PrivateKey == "" || d.Recipient == "" {
 		return errDamaged
 	}
 
-	j.key, j.recipient, j.expiryFloor, j.orders = secret.FromString(d.Key), d.Recipient, d.Floor.Time, d.Orders
+	j.privateKey, j.encryptionKey, j.expiryFloor, j.orders = secret.FromString(d.PrivateKey), d.Recipient, d.ExpiryFloor.Time, d.Orders
 	j.storedDigest = sha256.Sum256(b)
 	if j.orders == nil {
-		j.orders = map[Name]Entry{}
+		j.orders = map[JournalKey]JournalEntry{}
 	}
 
 	return nil
 }
 
 func (j *Journal) encode() []byte {
-	b, err := json.Marshal(document{journalSchema, j.key.Reveal(), j.recipient, wire.Time{Time: j.expiryFloor}, j.orders})
+	b, err := json.Marshal(journalDocument{journalSchema, j.privateKey.Reveal(), j.encryptionKey, wire.Time{Time: j.expiryFloor}, j.orders})
 	if err != nil {
 		panic(err) // cannot happen: the document contains only strings, numbers and times
 	}
@@ -199,19 +199,19 @@ const checksumPrefix = `,"sum":`
 // checksumSuffix returns the rest of the file after checksumPrefix.
 func checksumSuffix(content []byte) string { return fmt.Sprintf("\"%x\"}\n", sha256.Sum256(content)) }
 
-// IsUnused reports whether the journal has never held an order.
-func (j *Journal) IsUnused() bool {
+// HasNeverHeldOrder reports whether the journal has never held an order.
+func (j *Journal) HasNeverHeldOrder() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return len(j.orders) == 0 && j.expiryFloor.IsZero()
 }
 
-// Recipient returns the public key for encrypting orders to this machine.
-func (j *Journal) Recipient() string { return j.recipient }
+// EncryptionKey returns the public key for encrypting orders to this machine.
+func (j *Journal) EncryptionKey() string { return j.encryptionKey }
 
 // Open implements Opener.
 func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
-	key, err := orderformat.ParseKey(j.key)
+	key, err := orderformat.ParseKey(j.privateKey)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -220,7 +220,7 @@ func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
 
 // Decrypt implements Opener.
 func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
-	key, err := orderformat.ParseKey(j.key)
+	key, err := orderformat.ParseKey(j.privateKey)
 	if err != nil {
 		return nil, err
 	}
@@ -231,18 +231,18 @@ func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
 func (j *Journal) save() error { return j.saveWith(j.file.Replace) }
 
 func (j *Journal) saveWith(write func([]byte) error) error {
-	j.unsaved = true
+	j.hasUnsavedChanges = true
 	content := j.encode()
 	if err := write(content); err != nil {
 		return fmt.Errorf("cannot write the order journal: %w", err)
 	}
-	j.unsaved = false
+	j.hasUnsavedChanges = false
 	j.storedDigest = sha256.Sum256(content)
 	return nil
 }
 
-// IsIntact reports whether the file is as the journal has last read or written it.
-func (j *Journal) IsIntact() bool {
+// FileMatchesLastWrite reports whether the file is as the journal has last read or written it.
+func (j *Journal) FileMatchesLastWrite() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	content, err := j.file.Read()
@@ -252,18 +252,18 @@ func (j *Journal) IsIntact() bool {
 // Rewrite writes the journal from memory. Unlike a copy, the memory knows every order that has started.
 func (j *Journal) Rewrite() error { return j.updateAndSave(func() {}) }
 
-// Save writes the journal if it has unsaved changes.
-func (j *Journal) Save() error {
+// SaveIfChanged writes the journal if it has unsaved changes.
+func (j *Journal) SaveIfChanged() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.unsaved {
+	if !j.hasUnsavedChanges {
 		return nil
 	}
 	return j.save()
 }
 
 // CheckCanStart returns nil if the journal allows the order to start now. Otherwise, it returns errAlreadyJournaled or a
-// NotStarted error.
+// NotStartedError error.
 func (j *Journal) CheckCanStart(o *wire.Order, now Clocks) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -271,7 +271,7 @@ func (j *Journal) CheckCanStart(o *wire.Order, now Clocks) error {
 }
 
 func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
-	if _, known := j.orders[Name{o.Machine, o.ID}]; known {
+	if _, known := j.orders[JournalKey{o.Machine, o.ID}]; known {
 		return errAlreadyJournaled
 	}
 	if j.isCancelled(o) {
@@ -294,7 +294,7 @@ func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 
 	if o.Replaces != "" {
 		for n, e := range j.orders {
-			if n.Machine == o.Machine && e.Replaces == o.Replaces && e.SignedAt.After(o.SignedAt.Time) {
+			if n.MachineID == o.Machine && e.Replaces == o.Replaces && e.SignedAt.After(o.SignedAt.Time) {
 				return refusedError(wire.OrderReplaced)
 			}
 		}
@@ -313,9 +313,9 @@ func (j *Journal) checkCanStartLocked(o *wire.Order, now Clocks) error {
 
 // RecordStart records that the order is about to start as a session. It fails if CheckCanStart rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a full disk, a repair uses the
-// reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until Save succeeds, and onDisk
+// reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until SaveIfChanged succeeds, and onDisk
 // is false. A relay leaves the reserve alone, because only its signer could use it a second time.
-func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
+func (j *Journal) RecordStart(o *wire.Order, by Provenance, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
@@ -323,16 +323,16 @@ func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session
 		return false, err
 	}
 
-	n := Name{o.Machine, o.ID}
-	j.orders[n] = Entry{
-		Session:         session,
+	n := JournalKey{o.Machine, o.ID}
+	j.orders[n] = JournalEntry{
+		SessionID:       session,
 		State:           wire.OrderRunning,
 		WorkspaceDigest: workspaceDigest,
-		Alone:           excludesOthers(o),
+		RunsAlone:       excludesOthers(o),
 		Repair:          o.Repair,
 		Replaces:        o.Replaces,
 		Relay:           o.Relay != nil,
-		Signer:          ownerOf(by.Signer),
+		LimitedSigner:   fingerprintIfLimited(by.Signer),
 		Ticket:          by.Ticket,
 		SignedAt:        wire.Time(o.SignedAt),
 		ExpiresAt:       wire.Time(o.ExpiresAt),
@@ -340,7 +340,7 @@ func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session
 
 	write := j.file.Replace
 	if o.Repair && o.Relay == nil {
-		write = j.file.Rescue
+		write = j.file.ReplaceUsingReserve
 	}
 
 	err = j.saveWith(write)
@@ -354,36 +354,36 @@ func (j *Journal) RecordStart(o *wire.Order, by Origin, workspaceDigest, session
 	return err == nil, err
 }
 
-// Abandon removes an order from the journal. Call it only if the order's session is known not to exist.
-func (j *Journal) Abandon(n Name) error {
+// RemoveUnstarted removes an order from the journal. Call it only if the order's session is known not to exist.
+func (j *Journal) RemoveUnstarted(n JournalKey) error {
 	return j.updateAndSave(func() { delete(j.orders, n) })
 }
 
-// Result has the fields of Entry that say how an order ended.
+// Result has the fields of JournalEntry that say how an order ended.
 type Result struct {
-	State       string
-	Exit        *int
-	Code, Phase string
+	State             string
+	Exit              *int
+	Code, FailedPhase string
 }
 
-// RecordEnd records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
+// RecordEnd records how an order ended. If the write fails, the next SaveIfChanged retries it. If agentd exits before that,
 // the next agentd reads the result from the session's files again.
-func (j *Journal) RecordEnd(n Name, how Result) error {
+func (j *Journal) RecordEnd(n JournalKey, how Result) error {
 	return j.updateAndSave(func() {
 		e, ok := j.orders[n]
 		if !ok || e.State != wire.OrderRunning {
 			return
 		}
-		j.orders[n] = Entry{Session: e.Session, State: how.State, Exit: how.Exit, Code: how.Code, Phase: how.Phase, Replaces: e.Replaces,
+		j.orders[n] = JournalEntry{SessionID: e.SessionID, State: how.State, Exit: how.Exit, Code: how.Code, FailedPhase: how.FailedPhase, Replaces: e.Replaces,
 			Ticket: e.Ticket, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
 	})
 }
 
-// Forbid records that the order of a stop must never start. It changes nothing if the journal has the order already.
-// The entry lasts as long as that of the latest order which the stop covers. If the write fails, the next Save retries
+// ForbidStart records that the order of a stop must never start. It changes nothing if the journal has the order already.
+// The entry lasts as long as that of the latest order which the stop covers. If the write fails, the next SaveIfChanged retries
 // it.
-func (j *Journal) Forbid(s *wire.OrderStop) error {
-	n := Name{s.Machine, s.Order}
+func (j *Journal) ForbidStart(s *wire.OrderStop) error {
+	n := JournalKey{s.Machine, s.Order}
 	latest := s.SignedAt.Add(wire.MaxOrderClockAhead)
 
 	j.mu.Lock()
@@ -393,7 +393,7 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 		if len(j.orders) >= maxOrders {
 			return waitingError(wire.OrderJournalFull)
 		}
-		j.orders[n] = Entry{
+		j.orders[n] = JournalEntry{
 			State:     wire.OrderRefused,
 			Code:      wire.OrderStopped,
 			SignedAt:  wire.Time{Time: latest},
@@ -412,18 +412,18 @@ func (j *Journal) ExpiryFloor() time.Time {
 }
 
 // Lookup returns what the journal remembers about an order.
-func (j *Journal) Lookup(n Name) (e Entry, known bool) {
+func (j *Journal) Lookup(n JournalKey) (e JournalEntry, known bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	e, known = j.orders[n]
 	return e, known
 }
 
-// SetConfirmed records whether the plane knows how the order ended.
-func (j *Journal) SetConfirmed(n Name, confirmed bool) error {
+// SetResultConfirmed records whether the plane knows how the order ended.
+func (j *Journal) SetResultConfirmed(n JournalKey, confirmed bool) error {
 	return j.updateAndSave(func() {
 		if e, ok := j.orders[n]; ok {
-			e.Confirmed = confirmed
+			e.ResultConfirmed = confirmed
 			j.orders[n] = e
 		}
 	})
@@ -456,17 +456,17 @@ func (j *Journal) Prune(now time.Time) {
 		if until.After(j.expiryFloor) {
 			j.expiryFloor = until
 		}
-		j.unsaved = true // the next change or Save writes the file; until then, the forgotten orders stay in it
+		j.hasUnsavedChanges = true // the next change or SaveIfChanged writes the file; until then, the forgotten orders stay in it
 	}
 }
 
-// OpenOrders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
-func (j *Journal) OpenOrders() map[Name]Entry {
+// RunningOrUnconfirmed returns the running orders, and the finished orders whose result the plane has not confirmed yet.
+func (j *Journal) RunningOrUnconfirmed() map[JournalKey]JournalEntry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	out := map[Name]Entry{}
+	out := map[JournalKey]JournalEntry{}
 	for n, e := range j.orders {
-		if e.State == wire.OrderRunning || !e.Confirmed {
+		if e.State == wire.OrderRunning || !e.ResultConfirmed {
 			out[n] = e
 		}
 	}

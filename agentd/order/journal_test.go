@@ -17,13 +17,13 @@ func openJournal(t testing.TB, w *world) *Journal {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.r = &Runner{Journal: j, Gate: &Gate{AudienceKey: orderformat.AudienceKey{EncryptionKey: j.Recipient()}}}
+	w.r = &Runner{Journal: j, Gate: &Gate{AudienceKey: orderformat.AudienceKey{EncryptionKey: j.EncryptionKey()}}}
 	return j
 }
 
-// code returns the code of a NotStarted error, the text of any other error, or "" for nil.
+// code returns the code of a NotStartedError error, the text of any other error, or "" for nil.
 func code(err error) string {
-	var why *NotStarted
+	var why *NotStartedError
 	if errors.As(err, &why) {
 		return why.Code
 	}
@@ -39,11 +39,11 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	first, second := w.newOrder("a", time.Hour), w.newOrder("b", time.Hour)
 	again := *first // the same order, signed a second time with a later expiry
 	again.SignedAt.Time, again.ExpiresAt.Time = w.now.Add(time.Hour), w.now.Add(20*24*time.Hour)
-	if _, err := j.RecordStart(first, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(first, Provenance{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
-	j.RecordEnd(Name{thisMachine, "a"}, Result{State: wire.OrderDone, Exit: new(int)})
+	j.RecordEnd(JournalKey{thisMachine, "a"}, Result{State: wire.OrderDone, Exit: new(int)})
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
 		j.Prune(w.now.Add(after))
@@ -79,11 +79,11 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
 
-	if _, err := j.RecordStart(tuesday, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(tuesday, Provenance{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
-	j.RecordEnd(Name{thisMachine, "tue"}, Result{State: wire.OrderDone, Exit: new(int)})
+	j.RecordEnd(JournalKey{thisMachine, "tue"}, Result{State: wire.OrderDone, Exit: new(int)})
 	j.Prune(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
 	if got := code(j.CheckCanStart(monday, at(w.now.Add(20*24*time.Hour)))); got != wire.OrderReplaced {
 		t.Errorf("a replaced order can start: %q", got)
@@ -103,7 +103,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 			lifetime = 10 * 24 * time.Hour
 		}
 		o := w.newOrder("o"+strconv.Itoa(i), lifetime)
-		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+		j.orders[JournalKey{thisMachine, o.ID}] = JournalEntry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	}
 
 	o := w.newOrder("new", 3*24*time.Hour)
@@ -134,7 +134,7 @@ func (unreadable) Read() ([]byte, error) { return nil, errRead }
 
 func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 	w := newWorld(t, 0)
-	key := openJournal(t, w).Recipient()
+	key := openJournal(t, w).EncryptionKey()
 	was := string(w.journal)
 	if _, _, err := Open(unreadable{w}); !errors.Is(err, errRead) || string(w.journal) != was {
 		t.Errorf("%v; the journal has changed: %t", err, string(w.journal) != was)
@@ -146,12 +146,12 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 	}
 
 	w.journal = []byte(was)
-	if j, created, err := Open(w); err != nil || created || j.Recipient() != key {
+	if j, created, err := Open(w); err != nil || created || j.EncryptionKey() != key {
 		t.Errorf("created %t, %v", created, err)
 	}
 
 	w.journal = []byte(was[:len(was)/2])
-	if j, created, err := Open(w); err != nil || !created || j.Recipient() == key {
+	if j, created, err := Open(w); err != nil || !created || j.EncryptionKey() == key {
 		t.Errorf("a damaged journal keeps its key: created %t, %v", created, err)
 	}
 }
@@ -159,7 +159,7 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 func FuzzOpen(f *testing.F) {
 	w := newWorld(f, 0)
 	j := openJournal(f, w)
-	if _, err := j.RecordStart(w.newOrder("a", time.Hour), Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(w.newOrder("a", time.Hour), Provenance{}, "", "s", at(w.now)); err != nil {
 		f.Fatal(err)
 	}
 
@@ -183,7 +183,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.RecordStart(o, Origin{}, "", "s", at(w.now)); err != nil {
+	if _, err := j.RecordStart(o, Provenance{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -204,12 +204,12 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	before := bytes.Clone(w.journal)
 
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.RecordStart(o, Origin{}, "", "s", at(w.now)); err != nil || !j.IsIntact() {
-		t.Fatalf("%v; intact: %t", err, j.IsIntact())
+	if _, err := j.RecordStart(o, Provenance{}, "", "s", at(w.now)); err != nil || !j.FileMatchesLastWrite() {
+		t.Fatalf("%v; intact: %t", err, j.FileMatchesLastWrite())
 	}
 
 	w.journal = before
-	if j.IsIntact() {
+	if j.FileMatchesLastWrite() {
 		t.Error("an earlier state of the file counts as intact")
 	}
 

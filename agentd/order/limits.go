@@ -5,7 +5,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// applySignerLimits returns a NotStarted error unless the signer may give this order, and then applies orderformat.ApplyLimits.
+// applySignerLimits returns a NotStartedError error unless the signer may give this order, and then applies orderformat.ApplyLimits.
 func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	if orderformat.CheckLimits(by, o) != nil {
 		return refusedError(wire.OrderNotAllowed)
@@ -14,7 +14,7 @@ func applySignerLimits(o *wire.Order, by wire.Signer) error {
 	return nil
 }
 
-// checkSignerExpiry returns a NotStarted error if the signer's time has run out. The time in the order does not count, because
+// checkSignerExpiry returns a NotStartedError error if the signer's time has run out. The time in the order does not count, because
 // the signer chooses it.
 func checkSignerExpiry(by wire.Signer, now Clocks) error {
 	if by.Limits == nil || by.Limits.Until.IsZero() {
@@ -23,8 +23,8 @@ func checkSignerExpiry(by wire.Signer, now Clocks) error {
 	return now.checkBefore(by.Limits.Until.Time, wire.OrderSignerExpired)
 }
 
-// ownerOf returns the value of Entry.Signer for an order of this signer.
-func ownerOf(by wire.Signer) string {
+// fingerprintIfLimited returns the value of JournalEntry.LimitedSigner for an order of this signer.
+func fingerprintIfLimited(by wire.Signer) string {
 	if by.HasAllowlist() {
 		return by.Fingerprint
 	}

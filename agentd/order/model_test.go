@@ -57,7 +57,7 @@ type session struct {
 }
 
 type plane interface {
-	Plane
+	PlaneClient
 	checkedIn() (announced bool)
 }
 
@@ -118,7 +118,7 @@ func (w *world) Replace(b []byte) error {
 	return nil
 }
 
-func (w *world) Rescue(b []byte) error {
+func (w *world) ReplaceUsingReserve(b []byte) error {
 	if !w.full || w.reserve == 0 {
 		return w.Replace(b)
 	}
@@ -142,7 +142,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 		return errors.New("no process can be started")
 	}
 	if w.chance(5) {
-		return ErrUnclear
+		return ErrSessionMayExist
 	}
 
 	w.note("order %s starts as %s", o.ID, id)
@@ -165,18 +165,18 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 
 	w.op()
 	if w.chance(5) {
-		return ErrUnclear
+		return ErrSessionMayExist
 	}
 
 	return nil
 }
 
-func (w *world) Poll(id string) Outcome {
+func (w *world) Poll(id string) SessionStatus {
 	s := w.sessions[id]
 	if s == nil {
-		return Outcome{State: wire.SessionGone}
+		return SessionStatus{State: wire.SessionGone}
 	}
-	return Outcome{State: s.state, Exit: s.exit, CutOffCause: s.cutOff, HasSurvivors: s.survivors, Phase: s.phase}
+	return SessionStatus{State: s.state, ExitCode: s.exit, CutOffCause: s.cutOff, HasUnkillableProcesses: s.survivors, Phase: s.phase}
 }
 
 // Stop marks the session. The test decides when it ends.
@@ -263,14 +263,14 @@ func (w *world) boot() {
 		}
 	}
 
-	audienceKey := orderformat.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
+	audienceKey := orderformat.AudienceKey{Audience: audience, EncryptionKey: j.EncryptionKey()}
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), startedAt: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
-		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
+		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (PlaneClient, error) { return w.plane, nil },
 		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, BlockerCode: func() string { return "" },
 		Gate: &Gate{
 			MachineID:   func() string { return thisMachine },
 			AudienceKey: audienceKey,
-			Key:         w,
+			Decrypter:   w,
 			Verify: func(namespace string, text, signature []byte) (wire.Signer, error) {
 				isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
 				if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {

@@ -2,47 +2,47 @@ package order
 
 import "context"
 
-// stepCount counts the iterations of the runner's loop.
-type stepCount struct {
+// loopIterations counts the iterations of the runner's loop.
+type loopIterations struct {
 	begun, finished uint64
 	stepFinished    chan struct{} // closed and replaced when a step has finished
 }
 
-func (r *Runner) beginStep() {
+func (r *Runner) countStepBegun() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.steps.begun++
+	r.iterations.begun++
 }
 
-func (r *Runner) finishStep() {
+func (r *Runner) countStepFinished() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.steps.finished++
-	close(r.steps.stepFinished)
-	r.steps.stepFinished = make(chan struct{})
+	r.iterations.finished++
+	close(r.iterations.stepFinished)
+	r.iterations.stepFinished = make(chan struct{})
 }
 
-// PickUp makes the runner ask the plane for orders now, and returns the session of the order `id`. It returns "" if
+// ClaimNow makes the runner ask the plane for orders now, and returns the session of the order `id`. It returns "" if
 // that order does not start now, or if the context ends first. If id is "", it does not wait.
-func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
+func (r *Runner) ClaimNow(ctx context.Context, id string) (session string) {
 	r.init()
-	r.ordersAnnounced.Store(true)
+	r.ordersMayBeWaiting.Store(true)
 
 	r.mu.Lock()
-	before := r.steps.begun // only a later step is certain to see the announcement
+	before := r.iterations.begun // only a later step is certain to see the announcement
 	r.mu.Unlock()
 
 	r.wakeUp()
-	n := Name{r.Gate.MachineID(), id}
+	n := JournalKey{r.Gate.MachineID(), id}
 	for id != "" {
 		r.mu.Lock()
 		_, starts := r.starting[n]
 		e, known := r.Journal.Lookup(n)
-		steps := r.steps
+		steps := r.iterations
 		r.mu.Unlock()
 
 		if !starts && (known || steps.finished > before) {
-			return e.Session
+			return e.SessionID
 		}
 
 		select {
@@ -60,13 +60,13 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 func (r *Runner) ReportNow(ctx context.Context) (sends bool) {
 	r.init()
 	r.mu.Lock()
-	before := r.steps.begun
+	before := r.iterations.begun
 	r.mu.Unlock()
 
 	r.wakeUp()
 	for r.planeReachable.Load() {
 		r.mu.Lock()
-		steps := r.steps
+		steps := r.iterations
 		r.mu.Unlock()
 		if steps.finished > before {
 			return true

@@ -10,14 +10,14 @@ import (
 // maxRelays is how many relays can be open, in addition to all other orders.
 const maxRelays = 16
 
-// checkRelay returns a NotStarted error if the order is a relay that this signer or this machine must not hold.
-func (r *Runner) checkRelay(o *wire.Order, by wire.Signer) error {
+// checkRelayAllowed returns a NotStartedError error if the order is a relay that this signer or this machine must not hold.
+func (r *Runner) checkRelayAllowed(o *wire.Order, by wire.Signer) error {
 	switch {
 	case o.Relay == nil:
 		return nil
 	case by.Kind() != wire.SignerFull:
 		return refusedError(wire.OrderNotAllowed)
-	case r.RelaysOff != nil && r.RelaysOff():
+	case r.RelaysDisabled != nil && r.RelaysDisabled():
 		return refusedError(wire.OrderRelaysOff)
 	}
 	return nil

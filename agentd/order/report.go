@@ -12,40 +12,40 @@ import (
 // maxRenewAfter limits wire.OrderLease.RenewS.
 const maxRenewAfter = 6 * time.Hour
 
-// pendingReport is the report about an order that did not start.
-type pendingReport struct {
-	id     string
-	report wire.OrderReport
+// notStartedReport is the report about an order that did not start.
+type notStartedReport struct {
+	orderID string
+	report  wire.OrderReport
 }
 
-// ownOrders filters the result of r.orders() to the current machine ID. If the machine was deleted and admitted
+// openOrdersOfCurrentID filters the result of r.openOrders() to the current machine ID. If the machine was deleted and admitted
 // again, the journal also has orders for its former ID, which the plane no longer knows.
-func (r *Runner) ownOrders() map[Name]Entry {
+func (r *Runner) openOrdersOfCurrentID() map[JournalKey]JournalEntry {
 	all, machine := r.openOrders(), r.Gate.MachineID()
-	maps.DeleteFunc(all, func(n Name, _ Entry) bool { return n.Machine != machine })
+	maps.DeleteFunc(all, func(n JournalKey, _ JournalEntry) bool { return n.MachineID != machine })
 	return all
 }
 
-func (r *Runner) mustRenew(n Name) bool {
+func (r *Runner) isLeaseRenewalDue(n JournalKey) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !time.Now().Before(r.renewAt[n])
+	return !time.Now().Before(r.leaseRenewAt[n])
 }
 
 // sendReports sends the pending order status reports to the plane.
-func (r *Runner) sendReports(ctx context.Context, p Plane) error {
+func (r *Runner) sendReports(ctx context.Context, p PlaneClient) error {
 	r.mu.Lock()
-	answers := r.pendingReports
-	r.pendingReports = nil // if a report is lost, the plane hands the order out again
+	answers := r.notStartedReports
+	r.notStartedReports = nil // if a report is lost, the plane hands the order out again
 	r.mu.Unlock()
 
 	for _, a := range answers {
-		if _, err := p.ReportOrder(ctx, a.id, a.report); err != nil && !isRejected(err) {
+		if _, err := p.ReportOrder(ctx, a.orderID, a.report); err != nil && !isPermanentRejection(err) {
 			return err
 		}
 	}
 
-	for n, e := range r.ownOrders() {
+	for n, e := range r.openOrdersOfCurrentID() {
 		var err error
 		if e.State == wire.OrderRunning {
 			err = r.reportRunning(ctx, p, n)
@@ -62,22 +62,22 @@ func (r *Runner) sendReports(ctx context.Context, p Plane) error {
 
 // reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
 // after the reboot must not make the plane wait for another one.
-func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) error {
-	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase, Proof: r.signResult(n, e)}
+func (r *Runner) reportResult(ctx context.Context, p PlaneClient, n JournalKey, e JournalEntry) error {
+	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.FailedPhase, Proof: r.signResult(n, e)}
 	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
-	lease, err := p.ReportOrder(ctx, n.ID, report)
-	if err != nil && !isRejected(err) {
+	lease, err := p.ReportOrder(ctx, n.OrderID, report)
+	if err != nil && !isPermanentRejection(err) {
 		return err
 	}
-	r.Journal.SetConfirmed(n, true) // if the write fails and agentd restarts, agentd reports the result again
-	if err == nil && lease.CheckInS > 0 && r.CheckIn != nil {
+	r.Journal.SetResultConfirmed(n, true) // if the write fails and agentd restarts, agentd reports the result again
+	if err == nil && lease.CheckInS > 0 && r.RequestCheckIn != nil {
 		r.checkInAfter(clampSeconds(lease.CheckInS, 0, minPollDelay))
 	}
 	return nil
 }
 
 // signResult signs the result of an order that is done (R48). An order that an older agent has started has no ticket.
-func (r *Runner) signResult(n Name, e Entry) wire.ResultProof {
+func (r *Runner) signResult(n JournalKey, e JournalEntry) wire.ResultProof {
 	if e.Exit == nil || e.Ticket.Digest == "" || r.SigningKey == nil {
 		return wire.ResultProof{}
 	}
@@ -85,7 +85,7 @@ func (r *Runner) signResult(n Name, e Entry) wire.ResultProof {
 	if key == nil {
 		return wire.ResultProof{}
 	}
-	proof, err := orderformat.Result{Machine: n.Machine, Order: n.ID, Exit: *e.Exit}.Prove(key, e.Ticket)
+	proof, err := orderformat.Result{Machine: n.MachineID, Order: n.OrderID, Exit: *e.Exit}.Prove(key, e.Ticket)
 	r.warnOnChange("cannot sign the result of an order", err)
 	return proof
 }
@@ -97,19 +97,19 @@ func (r *Runner) checkInAfter(d time.Duration) {
 	if r.checkInTimer != nil {
 		r.checkInTimer.Stop()
 	}
-	r.checkInTimer = time.AfterFunc(d, r.CheckIn)
+	r.checkInTimer = time.AfterFunc(d, r.RequestCheckIn)
 }
 
 // reportRunning reports the start of an order, or renews its claim.
-func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
-	if !r.mustRenew(n) {
+func (r *Runner) reportRunning(ctx context.Context, p PlaneClient, n JournalKey) error {
+	if !r.isLeaseRenewalDue(n) {
 		return nil
 	}
 
 	r.mu.Lock()
-	_, alreadySent := r.renewAt[n]
+	_, alreadySent := r.leaseRenewAt[n]
 	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
-	if r.progress[n].hasSurvivors {
+	if r.progress[n].hasUnkillableProcesses {
 		report.Code = wire.OrderSurvivors
 	}
 	r.mu.Unlock()
@@ -117,9 +117,9 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	var lease *wire.OrderLease
 	var err error
 	if alreadySent {
-		lease, err = p.RenewOrder(ctx, n.ID)
+		lease, err = p.RenewOrder(ctx, n.OrderID)
 	} else {
-		lease, err = p.ReportOrder(ctx, n.ID, report)
+		lease, err = p.ReportOrder(ctx, n.OrderID, report)
 	}
 
 	after := maxPollDelay // time until the next renewal if the plane does not know the order or considers it finished
@@ -127,13 +127,13 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 		after = clampSeconds(lease.RenewS, sessionPollInterval, maxRenewAfter)
 	} else if err == nil && lease.LeaseS > 0 {
 		after = clampSeconds(lease.LeaseS/3, sessionPollInterval, maxPollDelay)
-	} else if err != nil && !isRejected(err) {
+	} else if err != nil && !isPermanentRejection(err) {
 		return err
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.renewAt[n] = time.Now().Add(after)
+	r.leaseRenewAt[n] = time.Now().Add(after)
 	return nil
 }

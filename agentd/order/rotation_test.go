@@ -28,7 +28,7 @@ func TestClaimWithReplacedCredentialDoesNotWaitForAnotherCheckIn(t *testing.T) {
 		old := outdated{p, make(chan struct{})}
 		connections := 0
 
-		w.r.Dial = func() (Plane, error) {
+		w.r.Dial = func() (PlaneClient, error) {
 			if connections++; connections == 1 {
 				return old, nil
 			}

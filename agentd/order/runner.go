@@ -42,27 +42,27 @@ const (
 	maxLogged = 1000
 )
 
-// Plane is a client for the plane. It presents the machine's credential.
-type Plane interface {
+// PlaneClient is a client for the plane. It presents the machine's credential.
+type PlaneClient interface {
 	ClaimOrder(ctx context.Context, c wire.OrderClaim) (*wire.OrderOffer, error)
 	RenewOrder(ctx context.Context, id string) (*wire.OrderLease, error)
 	ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error)
 }
 
-// isRejected reports whether the plane will never accept the request, for example because it does not know
+// isPermanentRejection reports whether the plane will never accept the request, for example because it does not know
 // the order.
-func isRejected(err error) bool {
-	var r interface{ Rejected() bool }
-	return errors.As(err, &r) && r.Rejected()
+func isPermanentRejection(err error) bool {
+	var r interface{ IsPermanent() bool }
+	return errors.As(err, &r) && r.IsPermanent()
 }
 
 // Sessions runs orders as sessions.
 type Sessions interface {
 	// Start creates the session. It calls begin() when everything is prepared, and creates the session only
-	// if begin() returns nil. The error wraps ErrUnclear if the session may exist. After any other error,
+	// if begin() returns nil. The error wraps ErrSessionMayExist if the session may exist. After any other error,
 	// the session does not exist and never will.
 	Start(ctx context.Context, o *wire.Order, session string, begin func() error) error
-	Poll(session string) Outcome
+	Poll(session string) SessionStatus
 	// Stop makes the session's whole job end soon, also if agentd exits meanwhile. An order with phases starts its undo
 	// instead, and ends at the second stop. A repetition with the same time of signing changes nothing.
 	Stop(ctx context.Context, session string, signedAt time.Time) error
@@ -70,18 +70,18 @@ type Sessions interface {
 	IsIdle() bool
 }
 
-// Outcome is the state of an order's session.
-type Outcome struct {
-	State        string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
-	Exit         int
-	CutOffCause  string // "", or a code such as wire.OrderTimedOut
-	HasSurvivors bool   // the session was cut off, and still runs because some processes cannot be ended
-	Phase        string // see wire.OrderRecord.Phase
-	Download     wire.OrderDownload
+// SessionStatus is the state of an order's session.
+type SessionStatus struct {
+	State                  string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
+	ExitCode               int
+	CutOffCause            string // "", or a code such as wire.OrderTimedOut
+	HasUnkillableProcesses bool   // the session was cut off, and still runs because some processes cannot be ended
+	Phase                  string // see wire.OrderRecord.Phase
+	DownloadProgress       wire.OrderDownload
 }
 
-// ErrUnclear means that the session may or may not have been created.
-var ErrUnclear = errors.New("cannot tell whether the session exists")
+// ErrSessionMayExist means that the session may or may not have been created.
+var ErrSessionMayExist = errors.New("cannot tell whether the session exists")
 
 // Runner claims orders, starts them and reports how they ended.
 //
@@ -91,7 +91,7 @@ type Runner struct {
 	Journal  *Journal
 	Gate     *Gate
 	Sessions Sessions
-	Dial     func() (Plane, error)
+	Dial     func() (PlaneClient, error)
 	Signers  func() ([]wire.Signer, error) // as for NewVerifier
 	// BlockerCode returns the code of a blocker that prevents orders from starting, or "" if orders can start.
 	// While the plane's time is unknown, BlockerCode must return a code. If several apply, it must prefer one
@@ -99,21 +99,21 @@ type Runner struct {
 	BlockerCode func() string
 	Now         func() time.Time // the wall clock
 	Log         hclog.Logger
-	// PlaneNow returns the time by the plane's clock. RelaysOff reports whether the machine refuses relays. Both can be nil.
-	PlaneNow  func() time.Time
-	RelaysOff func() bool
+	// PlaneNow returns the time by the plane's clock. RelaysDisabled reports whether the machine refuses relays. Both can be nil.
+	PlaneNow       func() time.Time
+	RelaysDisabled func() bool
 	// Zone returns the machine's time zone. If it is nil, that is UTC.
 	Zone func() *time.Location
 	// SigningKey returns the key that signs results. It can be nil, or return nil.
 	SigningKey func() *machinekey.Key
 	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
 	JournalLostAt time.Time
-	// DiskForgets reports whether the next boot will undo the changes to the journal. It can be nil.
-	DiskForgets func() bool
-	// ShutdownPending reports whether the machine is shutting down, or will soon. CheckIn makes the machine check in, and
+	// DiskResetsOnReboot reports whether the next boot will undo the changes to the journal. It can be nil.
+	DiskResetsOnReboot func() bool
+	// ShutdownPending reports whether the machine is shutting down, or will soon. RequestCheckIn makes the machine check in, and
 	// must not block. Both can be nil.
 	ShutdownPending func() bool
-	CheckIn         func()
+	RequestCheckIn  func()
 
 	initOnce  sync.Once
 	wake      chan struct{}
@@ -123,36 +123,36 @@ type Runner struct {
 
 	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
-	checkIns        atomic.Uint64 // the number of accepted check-ins
-	planeReachable  atomic.Bool   // the plane has accepted a check-in since the last failed request began
-	ordersAnnounced atomic.Bool   // the plane may have an order for this machine
+	acceptedCheckIns   atomic.Uint64 // the number of accepted check-ins
+	planeReachable     atomic.Bool   // the plane has accepted a check-in since the last failed request began
+	ordersMayBeWaiting atomic.Bool   // the plane may have an order for this machine
 
 	mu                 sync.Mutex
-	nextPollAt         time.Time              // when to ask for orders even if the plane has announced none; zero means now
-	starting           map[Name]startingOrder // claimed orders that are not in the journal yet
-	pendingReports     []pendingReport        // reports about orders that did not start
-	renewAt            map[Name]time.Time     // when to renew the claims of running orders
-	progress           map[Name]progress      // what the reports about running orders say
-	downloadReportedAt time.Time              // see recordDownload
-	pendingStops       map[Name]pendingStop   // verified stops that are not carried out yet
-	receipts           []wire.StopReceipt     // for the next claim
-	lastSentHolds      string                 // wire.OrderClaim.Holds of the last claim
-	lastSentDayShift   time.Duration          // likewise for DayShiftS
-	holdsIgnored       compat.HoldsIgnoredCache
-	checkInTimer       *time.Timer // calls CheckIn; nil until the plane has asked for that
-	steps              stepCount
+	nextPollAt         time.Time                    // when to ask for orders even if the plane has announced none; zero means now
+	starting           map[JournalKey]startingOrder // claimed orders that are not in the journal yet
+	notStartedReports  []notStartedReport           // reports about orders that did not start
+	leaseRenewAt       map[JournalKey]time.Time     // when to renew the claims of running orders
+	progress           map[JournalKey]progress      // what the reports about running orders say
+	downloadReportedAt time.Time                    // see recordDownloadProgress
+	pendingStops       map[JournalKey]pendingStop   // verified stops that are not carried out yet
+	stopReceipts       []wire.StopReceipt           // for the next claim
+	lastSentHoldReason string                       // wire.OrderClaim.Holds of the last claim
+	lastSentTimeShift  time.Duration                // likewise for DayShiftS
+	planeIgnoresHolds  compat.HoldsIgnoredCache
+	checkInTimer       *time.Timer // calls RequestCheckIn; nil until the plane has asked for that
+	iterations         loopIterations
 	lastErrByMessage   map[string]string // for each log message, the error that was logged last
 }
 
 // startingOrder is an order that is being started.
 type startingOrder struct {
-	origin          Origin
-	workspaceDigest string
-	isExclusive     bool
-	isRepair        bool
-	isRelay         bool
-	cancel          context.CancelCauseFunc // ends the preparation
-	claim           int64                   // see wire.OrderOffer
+	origin            Provenance
+	workspaceDigest   string
+	isExclusive       bool
+	isRepair          bool
+	isRelay           bool
+	cancelPreparation context.CancelCauseFunc // ends the preparation
+	claimNumber       int64                   // see wire.OrderOffer
 	// fetchedAt is when the order was fetched. The order's expiry is compared with this time and not with the start of
 	// its session, because preparing a workspace can take long.
 	fetchedAt Clocks
@@ -161,12 +161,12 @@ type startingOrder struct {
 func (r *Runner) init() {
 	r.initOnce.Do(func() {
 		r.wake = make(chan struct{}, 1)
-		r.starting = map[Name]startingOrder{}
-		r.renewAt = map[Name]time.Time{}
-		r.progress = map[Name]progress{}
-		r.pendingStops = map[Name]pendingStop{}
+		r.starting = map[JournalKey]startingOrder{}
+		r.leaseRenewAt = map[JournalKey]time.Time{}
+		r.progress = map[JournalKey]progress{}
+		r.pendingStops = map[JournalKey]pendingStop{}
 		r.lastErrByMessage = map[string]string{}
-		r.steps.stepFinished = make(chan struct{})
+		r.iterations.stepFinished = make(chan struct{})
 		if r.startedAt.IsZero() {
 			r.startedAt = time.Now()
 		}
@@ -182,15 +182,15 @@ func (r *Runner) init() {
 func (r *Runner) OnCheckIn(announced bool) {
 	r.init()
 	if announced {
-		r.ordersAnnounced.Store(true)
+		r.ordersMayBeWaiting.Store(true)
 	}
-	r.checkIns.Add(1)
+	r.acceptedCheckIns.Add(1)
 	r.planeReachable.Store(true)
 	r.wakeUp()
 }
 
-// Pause suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
-func (r *Runner) Pause() { r.planeReachable.Store(false) }
+// PauseUntilCheckIn suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
+func (r *Runner) PauseUntilCheckIn() { r.planeReachable.Store(false) }
 
 // OnSessionEnded makes the runner poll its sessions now. It never blocks.
 func (r *Runner) OnSessionEnded() {
@@ -212,9 +212,9 @@ func (r *Runner) Run(ctx context.Context) {
 	defer r.startsWG.Wait()
 
 	for ctx.Err() == nil {
-		r.beginStep()
+		r.countStepBegun()
 		running := r.step(ctx)
-		r.finishStep()
+		r.countStepFinished()
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
@@ -245,7 +245,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 		return running
 	}
 
-	checkIns := r.checkIns.Load()
+	checkIns := r.acceptedCheckIns.Load()
 	p, err := r.Dial()
 	if err == nil {
 		err = r.reportAndClaim(ctx, p)
@@ -255,10 +255,10 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	}
 	if err != nil {
 		r.planeReachable.Store(false)
-		r.ordersAnnounced.Store(true) // the lost answer may have contained an order
+		r.ordersMayBeWaiting.Store(true) // the lost answer may have contained an order
 		// A check-in that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
 		// was the first with a new credential.
-		if r.checkIns.Load() != checkIns {
+		if r.acceptedCheckIns.Load() != checkIns {
 			r.planeReachable.Store(true)
 		}
 	}
@@ -293,7 +293,7 @@ var errTooManyFailedStarts = fmt.Errorf("%d consecutive orders failed to start",
 
 // reportAndClaim sends pending status reports, and then claims orders until no more can start. The reports go first,
 // because the plane would otherwise hand out the unreported orders again.
-func (r *Runner) reportAndClaim(ctx context.Context, p Plane) error {
+func (r *Runner) reportAndClaim(ctx context.Context, p PlaneClient) error {
 	for range maxClaims {
 		if err := r.sendReports(ctx, p); err != nil {
 			return err
@@ -317,31 +317,31 @@ func (r *Runner) pollSessions() (running bool) {
 			continue
 		}
 
-		switch o := r.Sessions.Poll(e.Session); {
+		switch o := r.Sessions.Poll(e.SessionID); {
 		case o.State == wire.SessionExited:
-			if o.CutOffCause != "" && o.Exit == 0 {
-				o.Exit = wire.ExitCutOff // programs that do not know the code must not see a success
+			if o.CutOffCause != "" && o.ExitCode == 0 {
+				o.ExitCode = wire.ExitCutOff // programs that do not know the code must not see a success
 			}
-			r.recordEnd(n, Result{State: wire.OrderDone, Exit: &o.Exit, Code: o.CutOffCause, Phase: o.Phase})
+			r.recordEnd(n, Result{State: wire.OrderDone, Exit: &o.ExitCode, Code: o.CutOffCause, FailedPhase: o.Phase})
 		case o.State == wire.SessionGone && time.Since(r.startedAt) >= missingSessionGrace:
 			r.recordEnd(n, Result{State: wire.OrderInterrupted})
 		default:
 			r.recordProgress(n, o)
-			r.recordDownload(n, o.Download)
+			r.recordDownloadProgress(n, o.DownloadProgress)
 			running = true
 		}
 	}
 
-	r.warnOnChange("cannot save the result of an order; trying again", r.Journal.Save())
+	r.warnOnChange("cannot save the result of an order; trying again", r.Journal.SaveIfChanged())
 	return running
 }
 
 // openOrders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
 // It leaves out the orders that are being started, because their start can still fail.
-func (r *Runner) openOrders() map[Name]Entry {
+func (r *Runner) openOrders() map[JournalKey]JournalEntry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := r.Journal.OpenOrders()
+	all := r.Journal.RunningOrUnconfirmed()
 	for n := range r.starting {
 		delete(all, n)
 	}
@@ -350,30 +350,30 @@ func (r *Runner) openOrders() map[Name]Entry {
 
 // progress is how far a running order has come.
 type progress struct {
-	phase        string
-	hasSurvivors bool
-	download     wire.OrderDownload
+	phase                  string
+	hasUnkillableProcesses bool
+	download               wire.OrderDownload
 }
 
 // recordProgress makes the runner report a running order again when it gets survivors or another phase.
-func (r *Runner) recordProgress(n Name, o Outcome) {
+func (r *Runner) recordProgress(n JournalKey, o SessionStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	was := r.progress[n]
-	if now := (progress{cmp.Or(o.Phase, was.phase), o.HasSurvivors || was.hasSurvivors, was.download}); now != was {
+	if now := (progress{cmp.Or(o.Phase, was.phase), o.HasUnkillableProcesses || was.hasUnkillableProcesses, was.download}); now != was {
 		r.progress[n] = now
-		delete(r.renewAt, n)
+		delete(r.leaseRenewAt, n)
 	}
 }
 
-func (r *Runner) recordEnd(n Name, how Result) {
+func (r *Runner) recordEnd(n JournalKey, how Result) {
 	r.Journal.RecordEnd(n, how) // if this cannot write the journal, pollSessions() writes it later
-	r.Log.Info("an order ended", "order", n.ID, "state", how.State)
+	r.Log.Info("an order ended", "order", n.OrderID, "state", how.State)
 	r.mu.Lock()
-	delete(r.renewAt, n)
+	delete(r.leaseRenewAt, n)
 	delete(r.progress, n)
 	r.mu.Unlock()
-	r.ordersAnnounced.Store(true) // another order may have been waiting for this one to finish
+	r.ordersMayBeWaiting.Store(true) // another order may have been waiting for this one to finish
 }
 
 // shouldConnect reports whether the runner should connect to the plane now: the plane can probably be reached, and
@@ -384,15 +384,15 @@ func (r *Runner) shouldConnect() bool {
 	}
 
 	r.mu.Lock()
-	answers := len(r.pendingReports)
+	answers := len(r.notStartedReports)
 	r.mu.Unlock()
 
 	if answers > 0 || r.shouldClaim() {
 		return true
 	}
 
-	for n, e := range r.ownOrders() {
-		if e.State != wire.OrderRunning || r.mustRenew(n) {
+	for n, e := range r.openOrdersOfCurrentID() {
+		if e.State != wire.OrderRunning || r.isLeaseRenewalDue(n) {
 			return true
 		}
 	}

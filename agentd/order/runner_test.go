@@ -95,7 +95,7 @@ func running(t *testing.T) (w *world, p *recorder, hands func(ids ...string)) {
 	w.rng = nil // nothing fails by chance
 	w.now = time.Now()
 	w.boot()
-	w.r.Dial = func() (Plane, error) { return p, nil }
+	w.r.Dial = func() (PlaneClient, error) { return p, nil }
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 
@@ -152,7 +152,7 @@ func TestCheckInDoesNotWaitForJournal(t *testing.T) { // R17
 	w.r.mu.Lock()
 	w.r.Journal.mu.Lock()
 	w.r.OnCheckIn(true)
-	w.r.Pause()
+	w.r.PauseUntilCheckIn()
 }
 
 func TestRunnerRenewsClaims(t *testing.T) {

@@ -24,8 +24,8 @@ var errNetwork = errors.New("no answer")
 // rejection is the error for an order that the plane does not know.
 type rejection struct{}
 
-func (rejection) Error() string  { return "unknown order" }
-func (rejection) Rejected() bool { return true }
+func (rejection) Error() string     { return "unknown order" }
+func (rejection) IsPermanent() bool { return true }
 
 // honestPlane is a plane that follows the rules of package planed/order. The network between it and the
 // machine loses some requests and answers, and delivers some requests much later.
@@ -190,7 +190,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 // agree fails the test unless the plane shows each order in the state that it has on the machine.
 func (p *honestPlane) agree() {
 	p.Helper()
-	if left := p.r.Journal.OpenOrders(); len(left) > 0 {
+	if left := p.r.Journal.RunningOrUnconfirmed(); len(left) > 0 {
 		p.fail("the plane never heard the end of %v", left)
 	}
 

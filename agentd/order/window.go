@@ -14,7 +14,7 @@ func (r *Runner) localNow() time.Time {
 	return r.Now().In(r.Zone())
 }
 
-// checkWindow returns a NotStarted error outside the order's window.
+// checkWindow returns a NotStartedError error outside the order's window.
 func (r *Runner) checkWindow(o *wire.Order) error {
 	if o.Window.IsOpen(r.localNow()) {
 		return nil
@@ -22,16 +22,16 @@ func (r *Runner) checkWindow(o *wire.Order) error {
 	return waitingError(wire.OrderOutsideWindow)
 }
 
-// dayShift returns the value for wire.OrderClaim.DayShiftS, and whether the last claim had another one. It ignores a
+// localTimeShift returns the value for wire.OrderClaim.DayShiftS, and whether the last claim had another one. It ignores a
 // change below clockSkewThreshold, so that a drifting clock causes neither claims nor writes at the plane.
-func (r *Runner) dayShift() (shift time.Duration, changed bool) {
+func (r *Runner) localTimeShift() (shift time.Duration, changed bool) {
 	_, zone := r.localNow().Zone()
 	now := r.clocks()
 	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (7 * 24 * time.Hour)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if (shift - r.lastSentDayShift).Abs() < clockSkewThreshold {
-		return r.lastSentDayShift, false
+	if (shift - r.lastSentTimeShift).Abs() < clockSkewThreshold {
+		return r.lastSentTimeShift, false
 	}
 	return shift, true
 }

@@ -79,7 +79,7 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 	}
 
 	kept := release.ArchiveCacheIn(dir)
-	kept.Add("till", digest(base), dir+"/base")
+	kept.AddForAttempt("till", digest(base), dir+"/base")
 	for name, c := range map[string]struct {
 		base, patch, want string
 		fails             bool
@@ -92,17 +92,17 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 		client, offer := offerOf(t, c.patch)
 		offer.Base = digest(c.base)
 		s := &archiveSource{
-			host:        &host{shimPath: dir + "/agentd-shim"},
+			carrier:     &carrier{shimPath: dir + "/agentd-shim"},
 			files:       &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: digest(signed)},
 			client:      client,
-			objectsPath: t.TempDir(),
+			downloadDir: t.TempDir(),
 			onProgress:  func(wire.OrderDownload) {},
 			cache:       kept,
 			releaseName: "till",
 		}
 
 		var got strings.Builder
-		archive, err := s.applyPatch(t.Context(), offer)
+		archive, err := s.downloadAndApplyPatch(t.Context(), offer)
 		if archive != nil {
 			io.Copy(&got, archive)
 			archive.Close()

@@ -19,21 +19,21 @@ const stepCheck = "check"
 // undoneVariable tells a script that it verifies an undo.
 const undoneVariable = "FLEET_UNDONE=1"
 
-// Checks has the checks that concern the order of a release. Each can be nil.
-type Checks struct {
-	Own      *VerifyScript `json:"own"`
-	Previous *VerifyScript `json:"previous"` // of the version that the machine has; it judges the undo
-	// EachDir is where Own expects the machine's entry.
-	EachDir wire.Exact `json:"each_dir"`
+// ReleaseChecks has the checks that concern the order of a release. Each can be nil.
+type ReleaseChecks struct {
+	OwnVersion      *VerifyScript `json:"own"`
+	PreviousVersion *VerifyScript `json:"previous"` // of the version that the machine has; it judges the undo
+	// EachFileDir is where OwnVersion expects the machine's entry.
+	EachFileDir wire.Exact `json:"each_dir"`
 }
 
 // VerifyScript is the script that verifies a version, in the form in which it runs every minute.
 type VerifyScript struct {
-	Script []byte       `json:"script"`
-	Path   wire.Exact   `json:"path"` // of a file with the script
-	Argv   []wire.Exact `json:"argv"`
-	Env    []wire.Exact `json:"env"` // all variables, as K=V
-	Dir    wire.Exact   `json:"dir"`
+	Script     []byte       `json:"script"`
+	ScriptPath wire.Exact   `json:"path"` // of a file with the script
+	Argv       []wire.Exact `json:"argv"`
+	Env        []wire.Exact `json:"env"` // all variables, as K=V
+	Dir        wire.Exact   `json:"dir"`
 }
 
 // Format implements fmt.Formatter, because a check contains secrets.
@@ -41,7 +41,7 @@ func (VerifyScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // Command returns the Args, Dir and Env of the check. The first argument is the path of the program.
 func (c *VerifyScript) Command() (*exec.Cmd, error) {
-	program, argv, err := shim.ScriptCommand(c.Script, string(c.Path), plainStrings(c.Argv), string(c.Dir))
+	program, argv, err := shim.ScriptCommand(c.Script, string(c.ScriptPath), plainStrings(c.Argv), string(c.Dir))
 	if err != nil {
 		return nil, err
 	}
@@ -56,30 +56,30 @@ func plainStrings(exact []wire.Exact) (plain []string) {
 	return plain
 }
 
-// copyEntryForCheck gives the check a copy of the machine's entry, which outlasts the order's files.
-func (h *host) copyEntryForCheck() error {
+// keepPerMachineFile gives the check a copy of the machine's entry, which outlasts the order's files.
+func (h *carrier) keepPerMachineFile() error {
 	checks := h.plan.Checks
-	if checks == nil || checks.Own == nil || h.plan.Each == nil {
+	if checks == nil || checks.OwnVersion == nil || h.plan.EachFile == nil {
 		return nil
 	}
 
-	dir := string(checks.EachDir)
+	dir := string(checks.EachFileDir)
 	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
 
-	if err := h.plan.Each.unpack(dir+".new", dir); err != nil {
+	if err := h.plan.EachFile.unpack(dir+".new", dir); err != nil {
 		return err
 	}
 
-	return shim.FlushTree(filepath.Dir(dir))
+	return shim.SyncTree(filepath.Dir(dir))
 }
 
-// verifyStep returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
+// currentVerifyStep returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
 // script of a new version cannot judge the previous version.
-func (c *phaseRunner) verifyStep() (step string, name wire.Exact) {
+func (c *phaseRunner) currentVerifyStep() (step string, name wire.Exact) {
 	switch {
-	case c.isUndoing() && c.healthChecks != nil && c.healthChecks.Previous != nil:
+	case c.isUndoing() && c.healthChecks != nil && c.healthChecks.PreviousVersion != nil:
 		return wire.PhaseUndoVerify, "the previous version's health check"
 	case c.isUndoing() && c.healthChecks != nil, c.phases.Verify == nil:
 		return "", ""
@@ -89,11 +89,11 @@ func (c *phaseRunner) verifyStep() (step string, name wire.Exact) {
 	return wire.PhaseVerify, c.phases.Verify.Name
 }
 
-// tryHealthCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
+// tryStandaloneCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
 // error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
-func (c *phaseRunner) tryHealthCheck(ctx context.Context) (warning string, err error) {
-	passes := func() bool { return c.machine.runStepQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }
-	if c.isUndoing() || c.healthChecks == nil || c.healthChecks.Own == nil || passes() {
+func (c *phaseRunner) tryStandaloneCheck(ctx context.Context) (warning string, err error) {
+	passes := func() bool { return c.machine.runStepQuietly(ctx, stepCheck, tryTimeout).ExitCode == 0 }
+	if c.isUndoing() || c.healthChecks == nil || c.healthChecks.OwnVersion == nil || passes() {
 		return "", nil
 	}
 
@@ -102,7 +102,7 @@ func (c *phaseRunner) tryHealthCheck(ctx context.Context) (warning string, err e
 		return "", nil
 	}
 
-	if disturbed := c.checkUndisturbed(ctx); disturbed != nil {
+	if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil {
 		return "", disturbed
 	}
 	if err != nil {

@@ -9,20 +9,20 @@ import (
 
 func TestUndoOfRelease(t *testing.T) { // R47
 	onKiosk(t, "is judged by the previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &VerifyScript{}, Previous: &VerifyScript{}}
+		k.checks = &ReleaseChecks{OwnVersion: &VerifyScript{}, PreviousVersion: &VerifyScript{}}
 		k.verify = exits(1)
 		k.expect(t, "1 undone verify", "script verify undo undo_verify")
 	})
 
 	onKiosk(t, "fails with the previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &VerifyScript{}, Previous: &VerifyScript{}}
+		k.checks = &ReleaseChecks{OwnVersion: &VerifyScript{}, PreviousVersion: &VerifyScript{}}
 		k.script = exits(2)
 		k.previousCheck = exits(1)
 		k.expect(t, "2 undo_failed script", "script undo undo_verify")
 	})
 
 	onKiosk(t, "needs only the plane without a previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &VerifyScript{}}
+		k.checks = &ReleaseChecks{OwnVersion: &VerifyScript{}}
 		k.verify = exits(1)
 		k.expect(t, "1 undone verify", "script verify undo")
 	})
@@ -31,16 +31,16 @@ func TestUndoOfRelease(t *testing.T) { // R47
 func TestCheckIsTriedInItsPermanentForm(t *testing.T) { // R51
 	for failures, warning := range []string{"", "", wire.WarningCheckNotKept} {
 		onKiosk(t, "alone", func(t *testing.T, k *kiosk) {
-			k.checks = &Checks{Own: &VerifyScript{}}
+			k.checks = &ReleaseChecks{OwnVersion: &VerifyScript{}}
 			k.check = failsIf(func() bool { return k.count(stepCheck) <= failures })
-			if r := k.finish(); r.Exit != 0 || r.Warning != warning {
+			if r := k.finish(); r.ExitCode != 0 || r.Warning != warning {
 				t.Errorf("after %d failures, the result is %+v", failures, r)
 			}
 		})
 	}
 
 	onKiosk(t, "with a service that has just crashed", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &VerifyScript{}}
+		k.checks = &ReleaseChecks{OwnVersion: &VerifyScript{}}
 		k.check = exits(1)
 		k.verify = failsIf(func() bool { return k.count(stepCheck) > 0 })
 		k.expect(t, "1 undone soak", "script verify check verify undo")

@@ -10,12 +10,12 @@ import (
 // firstCheckInTimeout is how long the carrier waits for agentd's first check-in after a boot.
 const firstCheckInTimeout = clock.MaxSyncWait + 10*time.Second
 
-// clockLag implements machine. It is 0 if agentd does not run, or does not reach the plane.
-func (h *host) clockLag(ctx context.Context) time.Duration {
+// clockLagBehindPlane implements machine. It is 0 if agentd does not run, or does not reach the plane.
+func (h *carrier) clockLagBehindPlane(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 	for {
-		s, err := h.Status(ctx)
+		s, err := h.AgentStatus(ctx)
 		switch {
 		case err == nil && s.PlaneTime != nil:
 			return max(0, time.Until(s.PlaneTime.Time))
@@ -27,14 +27,14 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 
 // startDeadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
 func (c *phaseRunner) startDeadline(ctx context.Context) time.Time {
-	return c.startBy.Add(-c.machine.clockLag(ctx))
+	return c.startBy.Add(-c.machine.clockLagBehindPlane(ctx))
 }
 
 // windowGrace is how long after the end of its window an order that has started in time can still begin its command.
 // Without it, an order that arrives in the last second would occupy the machine for a day.
 const windowGrace = 5 * time.Minute
 
-func (h *host) zone() *time.Location { return clock.Zone() }
+func (h *carrier) zone() *time.Location { return clock.CurrentZone() }
 
 // awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
 // order has started. Giving up would lose the download, so a slow connection would never get the files.

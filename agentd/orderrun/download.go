@@ -33,7 +33,7 @@ const (
 )
 
 // prepareFiles puts the files and the machine's entry into their directory.
-func (h *host) prepareFiles(ctx context.Context) error {
+func (h *carrier) prepareFiles(ctx context.Context) error {
 	if shim.HasMarker(h.Dir, arrivedFile) {
 		return nil
 	}
@@ -44,11 +44,11 @@ func (h *host) prepareFiles(ctx context.Context) error {
 	if err == nil && p.Files != nil {
 		err = h.downloadFiles(ctx, dir)
 	}
-	if err == nil && p.Each != nil {
-		err = p.Each.unpack(filepath.Join(h.Dir, entryDir), dir)
+	if err == nil && p.EachFile != nil {
+		err = p.EachFile.unpack(filepath.Join(h.Dir, entryDir), dir)
 	}
 	if err == nil && p.GuardFiles {
-		err = checkGuardedFiles(dir)
+		err = checkLimitedKeyFiles(dir)
 	}
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (h *host) prepareFiles(ctx context.Context) error {
 	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
 		return nil
 	}
-	if err := shim.FlushTree(dir); err != nil {
+	if err := shim.SyncTree(dir); err != nil {
 		return err
 	}
 
@@ -65,7 +65,7 @@ func (h *host) prepareFiles(ctx context.Context) error {
 }
 
 // downloadFiles downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
-func (h *host) downloadFiles(ctx context.Context, dir string) error {
+func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 	p := &h.plan
 	objects := filepath.Join(h.Dir, objectsDir)
 	if err := os.MkdirAll(objects, 0o700); err != nil {
@@ -75,23 +75,23 @@ func (h *host) downloadFiles(ctx context.Context, dir string) error {
 	defer depot.LowerGCTarget()()
 
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
-	if p.Keys != nil {
-		source := proxy.Source{DataDir: string(p.Keys.Data), ServiceSetting: route.Proxy}
+	if p.KeysToRecheck != nil {
+		source := proxy.Source{DataDir: string(p.KeysToRecheck.DataDir), ServiceSetting: route.Proxy}
 		route.CurrentProxy = source.Current
 	}
 
-	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
-	client := depot.NewClient(p.URL, p.Pin, route)
+	route.ClockLag = func() time.Duration { return h.clockLagBehindPlane(ctx) }
+	client := depot.NewClient(p.DepotURL, p.DepotPin, route)
 	defer client.Close()
 
-	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)
+	tell, stop := startProgressRecorder(h.Dir, p.Files.SizeBytes)
 	defer stop()
 
-	source := &archiveSource{host: h, files: p.Files, client: client, objectsPath: objects, onProgress: tell}
-	if p.Keys != nil {
-		source.cache = release.ArchiveCacheIn(string(p.Keys.Data))
-		if p.Keys.Release != nil {
-			source.releaseName = p.Keys.Release.Name
+	source := &archiveSource{carrier: h, files: p.Files, client: client, downloadDir: objects, onProgress: tell}
+	if p.KeysToRecheck != nil {
+		source.cache = release.ArchiveCacheIn(string(p.KeysToRecheck.DataDir))
+		if p.KeysToRecheck.Release != nil {
+			source.releaseName = p.KeysToRecheck.Release.Name
 		}
 	}
 
@@ -114,9 +114,9 @@ func sizeOfFiles(dir string) (size int64) {
 	return size
 }
 
-// recordProgress stores the latest argument of onProgress() in the session's directory from time to time, until stop() is
+// startProgressRecorder stores the latest argument of report() in the session's directory from time to time, until stop() is
 // called.
-func recordProgress(dir string, size int64) (report func(wire.OrderDownload), stop func()) {
+func startProgressRecorder(dir string, size int64) (report func(wire.OrderDownload), stop func()) {
 	var mu sync.Mutex
 	latest := wire.OrderDownload{SizeBytes: size}
 	ctx, cancel := context.WithCancel(context.Background())

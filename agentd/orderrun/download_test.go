@@ -43,11 +43,11 @@ func archiveOf(t *testing.T, entries string) []byte {
 
 // bringEntry delivers a per-machine file, which is named after the first of the archive's entries.
 func bringEntry(t *testing.T, entries string, guarded bool) error {
-	h := new(host)
+	h := new(carrier)
 	h.Dir = t.TempDir()
 	name := strings.FieldsFunc(entries, func(r rune) bool { return strings.ContainsRune("/> ", r) })[0]
 	o := &wire.Order{GuardFiles: guarded, Phases: new(wire.OrderPhases), Each: &wire.OrderEach{Name: wire.Exact(name)}}
-	text := PlanFor(o, PlanOptions{Each: archiveOf(t, entries)})
+	text := EncodePlan(o, PlanOptions{PerMachineArchive: archiveOf(t, entries)})
 	if err := errors.Join(json.Unmarshal(text, &h.plan), os.MkdirAll(filepath.Join(h.Dir, shim.PhasesDir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
 	for _, name := range searchPathVariables {
 		t.Setenv(name, ".:/lib::lib")
 	}
-	dropRelativePaths()
+	dropRelativeSearchPaths()
 	for _, name := range []string{"PATH", "LD_LIBRARY_PATH", "PYTHONPATH"} {
 		if got := os.Getenv(name); got != "/lib" {
 			t.Errorf("%s is %q", name, got)
@@ -90,15 +90,15 @@ func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
 func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 	signed := archiveOf(t, "signed")
 	files := &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: fmt.Sprintf("%x", sha256.Sum256(signed))}
-	s := &archiveSource{files: files, objectsPath: t.TempDir(), releaseName: "till"}
+	s := &archiveSource{files: files, downloadDir: t.TempDir(), releaseName: "till"}
 	for entries, want := range map[string]bool{"signed": true, "other": false} {
 		archive := archiveOf(t, entries)
 		if err := s.unpackAndVerify(bytes.NewReader(archive), t.TempDir()); (err == nil) != want {
 			t.Errorf("%s, downloaded: got %v", entries, err)
 		}
-		patched := s.newCopy()
+		patched := s.newArchiveCopy()
 		patched.Write(archive)
-		if err := patched.finish(); (err == nil) != want {
+		if err := patched.closeAndVerify(); (err == nil) != want {
 			t.Errorf("%s, patched: got %v", entries, err)
 		}
 	}
@@ -107,12 +107,12 @@ func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
 func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
 	key, data := signerfile.FullSigner(public), t.TempDir()
-	if _, err := signers.Set(data, []wire.Signer{key}, signers.Now); err != nil {
+	if _, err := signers.AddOrUpdate(data, []wire.Signer{key}, signers.LocalChangeNumber); err != nil {
 		t.Fatal(err)
 	}
 	for author, want := range map[string]bool{key.Fingerprint: false, "SHA256:removed": true} {
-		h := &host{plan: plan{Keys: &SignerKeys{Data: wire.Exact(data), Fingerprints: []string{key.Fingerprint, author}}}}
-		if got := h.isKeyRejected(t.Context()); got != want {
+		h := &carrier{plan: carrierPlan{KeysToRecheck: &SignerRecheck{DataDir: wire.Exact(data), Fingerprints: []string{key.Fingerprint, author}}}}
+		if got := h.isSignerOrAuthorRejected(t.Context()); got != want {
 			t.Errorf("author %s: got %t", author, got)
 		}
 	}
@@ -137,7 +137,7 @@ func TestPerMachineFileAddsOnlyItsOwnName(t *testing.T) {
 }
 
 func TestFailedDownloadDoesNotCountAsArrival(t *testing.T) { // R39
-	h := &host{plan: plan{Files: new(wire.OrderFiles), Phases: new(wire.OrderPhases)}}
+	h := &carrier{plan: carrierPlan{Files: new(wire.OrderFiles), Phases: new(wire.OrderPhases)}}
 	h.Dir = t.TempDir()
 	objects := filepath.Join(h.Dir, objectsDir) // a file in its place makes the download fail
 	if err := errors.Join(os.MkdirAll(filepath.Dir(objects), 0o700), os.WriteFile(objects, nil, 0o600)); err != nil {

@@ -16,26 +16,26 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Fence says from where a limited key may fetch files (R37).
+// FetchFence says from where a limited key may fetch files (R37).
 //
 // A path is resolved first, and then opened one name at a time without following a symlink. A symlink that appears in between
 // therefore leads nowhere. The agent's directories are recognized by their inodes, so a bind mount does not hide them.
-type Fence struct {
-	Below  []string `json:"below"`
-	Except []string `json:"except"` // the agent's directories
+type FetchFence struct {
+	AllowedBelow []string `json:"below"`
+	ExceptDirs   []string `json:"except"` // the agent's directories
 }
 
-// FenceFor returns nil for a key that may fetch anything.
-func FenceFor(by wire.Signer, agentDirs ...string) *Fence {
+// FetchFenceFor returns nil for a key that may fetch anything.
+func FetchFenceFor(by wire.Signer, agentDirs ...string) *FetchFence {
 	if !by.HasAllowlist() {
 		return nil
 	}
-	return &Fence{Below: by.Limits.FetchDirs, Except: agentDirs}
+	return &FetchFence{AllowedBelow: by.Limits.FetchDirs, ExceptDirs: agentDirs}
 }
 
-// fencedFetch takes the place of plan.Fetch, so that an older carrier fetches nothing after a rollback.
+// fencedFetch takes the place of plan.FetchPaths, so that an older carrier fetches nothing after a rollback.
 type fencedFetch struct {
-	Fence
+	FetchFence
 	Paths []wire.Exact `json:"paths"`
 }
 
@@ -47,7 +47,7 @@ var (
 )
 
 // Open opens a regular file or a directory inside the fence.
-func (f *Fence) Open(path string) (*os.File, error) {
+func (f *FetchFence) Open(path string) (*os.File, error) {
 	file, err := f.resolveAndOpen(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -55,15 +55,15 @@ func (f *Fence) Open(path string) (*os.File, error) {
 	return file, nil
 }
 
-func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
+func (f *FetchFence) resolveAndOpen(path string) (*os.File, error) {
 	resolved, err := filepath.EvalSymlinks(filepath.Clean(path))
 	if err != nil {
 		return nil, errOutsideFence
 	}
 
-	for _, dir := range f.Below {
+	for _, dir := range f.AllowedBelow {
 		isAbove := func(other string) bool { return other != dir && signerfile.IsBelow(dir, other) }
-		if slices.ContainsFunc(f.Below, isAbove) { // it could be a symlink out of the other directory
+		if slices.ContainsFunc(f.AllowedBelow, isAbove) { // it could be a symlink out of the other directory
 			continue
 		}
 		if top, err := resolveOwnSymlinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
@@ -123,7 +123,7 @@ func readOwnSymlink(path string, symlink fs.FileInfo) (string, error) {
 }
 
 // openResolved opens an absolute path that has no symlink.
-func (f *Fence) openResolved(path string) (*os.File, error) {
+func (f *FetchFence) openResolved(path string) (*os.File, error) {
 	if err := f.checkComponent(os.Lstat(path)); err != nil { // opening a device can have an effect
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (f *Fence) openResolved(path string) (*os.File, error) {
 }
 
 // checkComponent judges one step of a path, given the results of a Stat.
-func (f *Fence) checkComponent(info fs.FileInfo, err error) error {
+func (f *FetchFence) checkComponent(info fs.FileInfo, err error) error {
 	if err != nil || info.Mode().IsRegular() {
 		return err
 	}
@@ -165,7 +165,7 @@ func (f *Fence) checkComponent(info fs.FileInfo, err error) error {
 		return errSpecialFile
 	}
 
-	for _, dir := range f.Except {
+	for _, dir := range f.ExceptDirs {
 		if own, err := os.Stat(dir); err == nil && os.SameFile(own, info) {
 			return errAgentFiles
 		}

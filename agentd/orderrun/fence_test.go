@@ -42,8 +42,8 @@ func TestFenceLetsOnlyRegularFilesBelowItsDirectoryOut(t *testing.T) { // R37
 		{"data", "data/agent/key", nil},
 		{"data/agent/sub", "data/agent/sub/key", nil},
 	} {
-		fence := Fence{Below: []string{top + "/" + c.below}, Except: []string{top + "/mounted/agent"}}
-		got := fetchedNames(t, &plan{Fetch: []wire.Exact{wire.Exact(top + "/" + c.path)}, Fenced: &fencedFetch{Fence: fence}})
+		fence := FetchFence{AllowedBelow: []string{top + "/" + c.below}, ExceptDirs: []string{top + "/mounted/agent"}}
+		got := fetchedNames(t, &carrierPlan{FetchPaths: []wire.Exact{wire.Exact(top + "/" + c.path)}, FencedFetch: &fencedFetch{FetchFence: fence}})
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s below %s: got %q, want %q", c.path, c.below, got, c.want)
 		}
@@ -58,15 +58,15 @@ func TestFenceDoesNotMoveWithLinkOfAnotherAccount(t *testing.T) { // R37
 	if err := os.Lchown(link, 12345, 12345); err != nil {
 		t.Skip("only root can give a link away:", err)
 	}
-	if file, err := (&Fence{Below: []string{link}}).Open(link); err == nil {
+	if file, err := (&FetchFence{AllowedBelow: []string{link}}).Open(link); err == nil {
 		file.Close()
 		t.Error("the fence has followed the link")
 	}
 }
 
-func fetchedNames(t *testing.T, p *plan) (names []string) {
+func fetchedNames(t *testing.T, p *carrierPlan) (names []string) {
 	session, unpacked := t.TempDir(), t.TempDir()
-	pack(session, p, io.Discard)
+	packFetchArchive(session, p, io.Discard)
 	archive, err := os.Open(session + "/" + shim.FetchedFile)
 	if err != nil {
 		t.Fatal(err)

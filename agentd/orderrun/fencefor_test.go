@@ -8,12 +8,12 @@ import (
 )
 
 func TestOnlyLimitedKeyIsFenced(t *testing.T) { // R37, R52
-	if got := FenceFor(wire.Signer{}, "/data"); got != nil {
+	if got := FetchFenceFor(wire.Signer{}, "/data"); got != nil {
 		t.Errorf("full key: got %v", got)
 	}
 	limited := wire.Signer{Limits: &wire.SignerLimits{FetchDirs: []string{"/var/log"}}}
-	got := FenceFor(limited, "/data")
-	if got == nil || !slices.Equal(got.Below, limited.Limits.FetchDirs) || !slices.Equal(got.Except, []string{"/data"}) {
+	got := FetchFenceFor(limited, "/data")
+	if got == nil || !slices.Equal(got.AllowedBelow, limited.Limits.FetchDirs) || !slices.Equal(got.ExceptDirs, []string{"/data"}) {
 		t.Errorf("limited key: got %v", got)
 	}
 }

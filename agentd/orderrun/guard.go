@@ -17,8 +17,8 @@ import (
 var searchPathVariables = []string{"PATH", "BASH_ENV", "ENV", "ZDOTDIR", "FPATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONPATH",
 	"PYTHONHOME", "PERL5LIB", "PERLLIB", "RUBYLIB", "NODE_PATH"}
 
-// dropRelativePaths removes the elements of searchPathVariables that depend on the working directory. An empty one does.
-func dropRelativePaths() {
+// dropRelativeSearchPaths removes the elements of searchPathVariables that depend on the working directory. An empty one does.
+func dropRelativeSearchPaths() {
 	for _, name := range searchPathVariables {
 		kept := slices.DeleteFunc(filepath.SplitList(os.Getenv(name)), func(dir string) bool { return !filepath.IsAbs(dir) })
 		switch {
@@ -32,8 +32,8 @@ func dropRelativePaths() {
 	}
 }
 
-// checkGuardedFiles returns an error if the directory has something that a limited key may not bring.
-func checkGuardedFiles(dir string) error {
+// checkLimitedKeyFiles returns an error if the directory has something that a limited key may not bring.
+func checkLimitedKeyFiles(dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func checkGuardedFiles(dir string) error {
 		if e.Type()&fs.ModeSymlink != 0 && leadsOutside(root, name) {
 			return fmt.Errorf("a limited key may not send the link %q, which points outside the order's files", name)
 		}
-		if name == e.Name() && isAutoLoaded(root, name) {
+		if name == e.Name() && isLoadedByInterpreters(root, name) {
 			return fmt.Errorf("a limited key may not send %q, which an interpreter could load from the working directory; move it to a subdirectory", name)
 		}
 		return nil
@@ -65,9 +65,9 @@ func leadsOutside(root *os.Root, symlink string) bool {
 	return err != nil || slices.Contains(strings.Split(target, "/"), "..")
 }
 
-// isAutoLoaded reports whether a name in the working directory counts as settings, or as a module of python -m, python -c
+// isLoadedByInterpreters reports whether a name in the working directory counts as settings, or as a module of python -m, python -c
 // or node -e.
-func isAutoLoaded(root *os.Root, name string) bool {
+func isLoadedByInterpreters(root *os.Root, name string) bool {
 	isModule := func(name string) bool {
 		return slices.Contains([]string{".py", ".pyc", ".so"}, strings.ToLower(filepath.Ext(name)))
 	}

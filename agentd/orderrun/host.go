@@ -20,14 +20,14 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// host is the real machine. It implements machine.
-type host struct {
+// carrier runs an order on the real machine. It implements machine.
+type carrier struct {
 	Session
-	plan     plan
-	config   *shim.Config
-	shimPath string   // the path of agentd-shim
-	env      []string // the environment of the steps
-	clock    *clock.Watcher
+	plan          carrierPlan
+	sessionConfig *shim.Config
+	shimPath      string   // the path of agentd-shim
+	env           []string // the environment of the steps
+	clock         *clock.Watcher
 }
 
 // script is a step's script with its arguments. Without content, argv is a command.
@@ -36,12 +36,12 @@ type script struct {
 	argv    []string
 }
 
-// scripts returns the order's steps by their names.
-func (h *host) scripts() map[string]script {
-	all := map[string]script{wire.PhaseScript: {h.config.Script, h.config.Argv}}
+// scriptsByStep returns the order's steps by their names.
+func (h *carrier) scriptsByStep() map[string]script {
+	all := map[string]script{wire.PhaseScript: {h.sessionConfig.Script, h.sessionConfig.Argv}}
 	var arguments []string
-	if len(h.config.Script) > 0 {
-		arguments = h.config.Argv[1:]
+	if len(h.sessionConfig.Script) > 0 {
+		arguments = h.sessionConfig.Argv[1:]
 	}
 
 	add := func(step string, s *wire.OrderScript) {
@@ -58,16 +58,16 @@ func (h *host) scripts() map[string]script {
 	return all
 }
 
-func (h *host) scriptPath(step string) string {
-	return filepath.Join(h.Dir, shim.PhasesDir, step, shim.ScriptName(h.scripts()[step].argv[0]))
+func (h *carrier) scriptPath(step string) string {
+	return filepath.Join(h.Dir, shim.PhasesDir, step, shim.ScriptFileName(h.scriptsByStep()[step].argv[0]))
 }
 
 // cwd returns the working directory of the steps.
-func (h *host) cwd() string {
-	if h.plan.hasFiles() && h.plan.Enter {
+func (h *carrier) cwd() string {
+	if h.plan.hasFiles() && h.plan.EnterFilesDir {
 		return filepath.Join(h.Dir, shim.FilesDir)
 	}
-	return h.config.Cwd
+	return h.sessionConfig.Cwd
 }
 
 // startError is the error for a program that is missing or cannot be executed.
@@ -82,12 +82,12 @@ func (e *startError) exitCode() int {
 }
 
 // commandLine returns the command line of a step.
-func (h *host) commandLine(step string) ([]string, *startError) {
-	s := h.scripts()[step]
+func (h *carrier) commandLine(step string) ([]string, *startError) {
+	s := h.scriptsByStep()[step]
 	if len(s.content) == 0 {
 		return s.argv, nil
 	}
-	program, argv, err := shim.ScriptCommand(s.content, h.scriptPath(step), s.argv, h.config.Cwd)
+	program, argv, err := shim.ScriptCommand(s.content, h.scriptPath(step), s.argv, h.sessionConfig.Cwd)
 	if err != nil {
 		return nil, &startError{err}
 	}
@@ -95,7 +95,7 @@ func (h *host) commandLine(step string) ([]string, *startError) {
 	return argv, nil
 }
 
-func (h *host) checkInterpreter(step string) error {
+func (h *carrier) checkInterpreter(step string) error {
 	if _, failure := h.commandLine(step); failure != nil {
 		return failure
 	}
@@ -103,12 +103,12 @@ func (h *host) checkInterpreter(step string) error {
 }
 
 // timeLimit returns the order's time limit, or 0.
-func (h *host) timeLimit() time.Duration {
-	return time.Duration(h.config.TimeoutS * float64(time.Second))
+func (h *carrier) timeLimit() time.Duration {
+	return time.Duration(h.sessionConfig.TimeoutS * float64(time.Second))
 }
 
-func (h *host) prepare(ctx context.Context) error {
-	for step, s := range h.scripts() {
+func (h *carrier) stageFilesAndScripts(ctx context.Context) error {
+	for step, s := range h.scriptsByStep() {
 		if len(s.content) == 0 {
 			continue
 		}
@@ -125,7 +125,7 @@ func (h *host) prepare(ctx context.Context) error {
 	}
 
 	if h.plan.hasFiles() {
-		h.saveState(phaseState{Phase: wire.PhaseDownload}) // only for the report
+		h.savePhaseState(phaseState{Phase: wire.PhaseDownload}) // only for the report
 		if err := h.prepareFiles(ctx); err != nil {
 			return fmt.Errorf("its files were not received: %w", err)
 		}
@@ -134,51 +134,51 @@ func (h *host) prepare(ctx context.Context) error {
 	if h.plan.Phases == nil {
 		return nil
 	}
-	if err := h.copyEntryForCheck(); err != nil {
+	if err := h.keepPerMachineFile(); err != nil {
 		return fmt.Errorf("its health check cannot be stored: %w", err)
 	}
-	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
+	if err := shim.SyncTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
 		return fmt.Errorf("its script cannot be stored: %w", err)
 	}
 
 	return nil
 }
 
-// saveState also flushes the output so far, which says why the phase has changed.
-func (h *host) saveState(s phaseState) error {
+// savePhaseState also flushes the output so far, which says why the phase has changed.
+func (h *carrier) savePhaseState(s phaseState) error {
 	if h.plan.Phases != nil {
-		shim.FlushOutput(h.Dir)
+		shim.SyncSessionFiles(h.Dir)
 	}
 	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
 	return durable.WriteFile(filepath.Join(h.Dir, shim.PhaseFile), text, 0o600)
 }
 
-// loadState returns the saved state. If that is damaged, the script may have begun, and counts as cut off.
-func (h *host) loadState() phaseState {
+// loadPhaseState returns the saved state. If that is damaged, the script may have begun, and counts as cut off.
+func (h *carrier) loadPhaseState() phaseState {
 	var s phaseState
 	text, err := durable.ReadPrivate(filepath.Join(h.Dir, shim.PhaseFile), 4<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), h.plan.Phases == nil:
 		return phaseState{Phase: wire.PhaseDownload}
 	case err != nil, json.Unmarshal(text, &s) != nil, wire.PhaseRank(s.Phase) == 0:
-		h.clearResult(wire.PhaseScript)
-		return phaseState{Phase: wire.PhaseScript, Starts: 1}
+		h.clearStepResult(wire.PhaseScript)
+		return phaseState{Phase: wire.PhaseScript, PhaseStarts: 1}
 	}
 	return s
 }
 
-func (h *host) step(name string) shim.Step {
-	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
+func (h *carrier) shimStep(name string) shim.Step {
+	return shim.Step{SessionDir: h.Dir, Name: name, SessionCgroup: h.CgroupDir, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
 }
 
-func (h *host) runStep(ctx context.Context, name string, limit time.Duration) shim.Result {
-	return h.runWithOutput(ctx, name, limit, os.Stdout, os.Stderr)
+func (h *carrier) runStep(ctx context.Context, name string, limit time.Duration) shim.Result {
+	return h.runStepWithOutput(ctx, name, limit, os.Stdout, os.Stderr)
 }
 
-func (h *host) runStepQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
+func (h *carrier) runStepQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
 	var stdout, stderr tailBuffer
-	r := h.runWithOutput(ctx, name, limit, &stdout, &stderr)
-	if r.Exit != 0 {
+	r := h.runStepWithOutput(ctx, name, limit, &stdout, &stderr)
+	if r.ExitCode != 0 {
 		os.Stdout.Write(stdout.kept)
 		os.Stderr.Write(stderr.kept)
 	}
@@ -186,12 +186,12 @@ func (h *host) runStepQuietly(ctx context.Context, name string, limit time.Durat
 }
 
 // stepCommand returns the Args, Dir and Env of a step.
-func (h *host) stepCommand(step string) (*exec.Cmd, error) {
+func (h *carrier) stepCommand(step string) (*exec.Cmd, error) {
 	switch {
 	case step == stepCheck:
-		return h.plan.Checks.Own.Command()
+		return h.plan.Checks.OwnVersion.Command()
 	case step == wire.PhaseUndoVerify && h.plan.Checks != nil:
-		return h.plan.Checks.Previous.Command()
+		return h.plan.Checks.PreviousVersion.Command()
 	case step == wire.PhaseUndoVerify:
 		step = wire.PhaseVerify
 	}
@@ -204,7 +204,7 @@ func (h *host) stepCommand(step string) (*exec.Cmd, error) {
 	return &exec.Cmd{Args: argv, Dir: h.cwd(), Env: slices.Clone(h.env)}, nil
 }
 
-func (h *host) runWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
+func (h *carrier) runStepWithOutput(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
 	began := time.Now()
 	var cmd *exec.Cmd
 	err := runUnlessHung(ctx, limit, func() (err error) {
@@ -215,10 +215,10 @@ func (h *host) runWithOutput(ctx context.Context, name string, limit time.Durati
 	})
 	if err != nil {
 		h.printf("%v", err)
-		if errors.Is(err, shim.ErrNoResponse) {
-			return h.cutOffBeforeStart(ctx)
+		if errors.Is(err, shim.ErrFileSystemUnresponsive) {
+			return h.hungStartResult(ctx)
 		}
-		return shim.Result{Exit: (&startError{err}).exitCode(), Unstarted: true}
+		return shim.Result{ExitCode: (&startError{err}).exitCode(), StartFailed: true}
 	}
 
 	if name == wire.PhaseUndoVerify {
@@ -232,34 +232,38 @@ func (h *host) runWithOutput(ctx context.Context, name string, limit time.Durati
 		cmd.Stdin = os.Stdin
 	}
 
-	step := h.step(name)
+	step := h.shimStep(name)
 	if limit > 0 {
 		step.Timeout = max(limit-time.Since(began), time.Millisecond)
 	}
 	return step.Run(ctx, h.shimPath, cmd)
 }
 
-func (h *host) reachDepot(ctx context.Context) error {
-	if h.plan.URL == "" {
+func (h *carrier) reachDepot(ctx context.Context) error {
+	if h.plan.DepotURL == "" {
 		return nil
 	}
-	return h.Reach(ctx, wire.OrderReach{Depot: h.plan.URL, Pin: h.plan.Pin})
+	return h.ReachViaAgent(ctx, wire.OrderReach{Depot: h.plan.DepotURL, Pin: h.plan.DepotPin})
 }
 
-func (h *host) reboot(ctx context.Context, despiteInhibitors bool) error {
+func (h *carrier) reboot(ctx context.Context, despiteInhibitors bool) error {
 	return hostshutdown.Reboot(ctx, despiteInhibitors)
 }
 
-func (h *host) lastResult(step string) (shim.Result, bool) { return h.step(step).Result() }
-func (h *host) clearResult(step string)                    { h.step(step).RemoveResult() }
-func (h *host) reachPlane(ctx context.Context) error       { return h.Reach(ctx, wire.OrderReach{}) }
-func (h *host) shutdownPending() bool                      { return hostshutdown.IsPending(time.Now()) }
-func (h *host) shutdownUnderway() bool                     { return hostshutdown.IsUnderway(time.Now()) }
-func (h *host) inhibitors() string                         { return hostshutdown.Inhibitors() }
-func (h *host) isBooting() bool                            { return hostshutdown.IsBooting() }
-func (h *host) stopCauses() []string                       { return shim.ReadStops(h.Dir) }
-func (h *host) hasSlept() bool                             { return h.clock.HasSlept() }
+func (h *carrier) lastStepResult(step string) (shim.Result, bool) {
+	return h.shimStep(step).ReadLastResult()
+}
+func (h *carrier) clearStepResult(step string) { h.shimStep(step).RemoveResult() }
+func (h *carrier) reportAndReachPlane(ctx context.Context) error {
+	return h.ReachViaAgent(ctx, wire.OrderReach{})
+}
+func (h *carrier) shutdownPending() bool       { return hostshutdown.IsPending(time.Now()) }
+func (h *carrier) shutdownUnderway() bool      { return hostshutdown.IsUnderway(time.Now()) }
+func (h *carrier) shutdownInhibitors() string  { return hostshutdown.DescribeInhibitors() }
+func (h *carrier) isBooting() bool             { return hostshutdown.IsBooting() }
+func (h *carrier) stopRequestCauses() []string { return shim.ReadStopCauses(h.Dir) }
+func (h *carrier) sleptSinceLastCall() bool    { return h.clock.PollForSleep() }
 
-func (h *host) printf(format string, args ...any) {
+func (h *carrier) printf(format string, args ...any) {
 	io.WriteString(h.Stderr, "agentd: "+fmt.Sprintf(format, args...)+"\n")
 }

@@ -11,34 +11,34 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SignerKeys names the signer and the author of an order. A download or the wait for a window can take days, so the carrier
+// SignerRecheck names the signer and the author of an order. A download or the wait for a window can take days, so the carrier
 // looks at them again before the command begins.
-type SignerKeys struct {
-	Data         wire.Exact        `json:"data"` // the agent's directory
+type SignerRecheck struct {
+	DataDir      wire.Exact        `json:"data"` // the agent's directory
 	Audience     string            `json:"audience"`
 	Fingerprints []string          `json:"fingerprints"`
 	Release      *wire.ReleaseMark `json:"release"`
 }
 
-// isKeyRejected implements machine. Signers that cannot be read end nothing.
-func (h *host) isKeyRejected(ctx context.Context) bool {
-	k := h.plan.Keys
+// isSignerOrAuthorRejected implements machine. Signers that cannot be read end nothing.
+func (h *carrier) isSignerOrAuthorRejected(ctx context.Context) bool {
+	k := h.plan.KeysToRecheck
 	if k == nil {
 		return false
 	}
 
-	all, unreadable := signers.ListReadable(string(k.Data))
+	all, unreadable := signers.ListReadable(string(k.DataDir))
 	read := func() ([]wire.Signer, error) { return all, unreadable }
 	now := time.Now()
 	if slices.ContainsFunc(all, func(key wire.Signer) bool {
 		return slices.Contains(k.Fingerprints, key.Fingerprint) && !key.ExpiresAt().IsZero()
 	}) {
-		now = now.Add(h.clockLag(ctx))
+		now = now.Add(h.clockLagBehindPlane(ctx))
 	}
 
 	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {
 		err := order.CheckAuthor(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
-		why, isNotStarted := errors.AsType[*order.NotStarted](err)
+		why, isNotStarted := errors.AsType[*order.NotStartedError](err)
 		return isNotStarted && why.State == wire.OrderRefused
 	})
 }

@@ -28,60 +28,60 @@ const (
 // machine is what the phases act on. The name of a step is wire.PhaseScript, PhaseVerify, PhaseUndo,
 // PhaseUndoVerify or stepCheck.
 type machine interface {
-	// prepare puts the files and scripts on the disk.
-	prepare(ctx context.Context) error
-	saveState(phaseState) error
+	// stageFilesAndScripts puts the files and scripts on the disk.
+	stageFilesAndScripts(ctx context.Context) error
+	savePhaseState(phaseState) error
 	// runStep runs a step until it ends, the context ends, or the limit has passed. A limit of 0 is none.
 	runStep(ctx context.Context, step string, limit time.Duration) shim.Result
 	// runStepQuietly is like runStep, but a step that succeeds adds nothing to the output.
 	runStepQuietly(ctx context.Context, step string, limit time.Duration) shim.Result
-	// lastResult returns how the last run of a step has ended, if that is known. clearResult makes it unknown.
-	lastResult(step string) (shim.Result, bool)
-	clearResult(step string)
-	// reachPlane makes agentd report the phase, and returns nil if the plane has answered a new process.
-	reachPlane(ctx context.Context) error
+	// lastStepResult returns how the last run of a step has ended, if that is known. clearStepResult makes it unknown.
+	lastStepResult(step string) (shim.Result, bool)
+	clearStepResult(step string)
+	// reportAndReachPlane makes agentd report the phase, and returns nil if the plane has answered a new process.
+	reportAndReachPlane(ctx context.Context) error
 	// reachDepot does the same for the order's depot. It returns nil if the order has none.
 	reachDepot(ctx context.Context) error
 	reboot(ctx context.Context, despiteInhibitors bool) error
-	// inhibitors names the programs that block a shutdown, or returns "".
-	inhibitors() string
+	// shutdownInhibitors names the programs that block a shutdown, or returns "".
+	shutdownInhibitors() string
 	isBooting() bool
 	shutdownPending() bool
 	shutdownUnderway() bool
-	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
-	clockLag(ctx context.Context) time.Duration
+	// clockLagBehindPlane returns how far the machine's clock is behind the plane's, or 0 if it is not.
+	clockLagBehindPlane(ctx context.Context) time.Duration
 	zone() *time.Location
-	// isKeyRejected reports whether the machine no longer accepts the signer or the author of the order.
-	isKeyRejected(ctx context.Context) bool
-	// hasSlept reports whether the machine has slept since the last call.
-	hasSlept() bool
-	// stopCauses returns the causes of the requests to stop so far. It is safe for concurrent use.
-	stopCauses() []string
+	// isSignerOrAuthorRejected reports whether the machine no longer accepts the signer or the author of the order.
+	isSignerOrAuthorRejected(ctx context.Context) bool
+	// sleptSinceLastCall reports whether the machine has slept since the last call.
+	sleptSinceLastCall() bool
+	// stopRequestCauses returns the causes of the requests to stop so far. It is safe for concurrent use.
+	stopRequestCauses() []string
 	// printf adds a line to the order's output.
 	printf(format string, args ...any)
 }
 
 // phaseState is the content of shim.PhaseFile. Later versions of agentd must be able to read it.
 type phaseState struct {
-	Phase  string `json:"phase"`
-	Starts int    `json:"starts,omitempty"` // how often the phase has started its step or requested its reboot
-	Boot   string `json:"boot,omitempty"`   // the boot in which the last step or verification began
-	Boots  int    `json:"boots,omitempty"`  // the unplanned boots during this verification and its soak
-	Failed string `json:"failed,omitempty"` // the phase that has failed first
-	Exit   int    `json:"exit,omitempty"`   // the exit code for that failure
-	Cause  string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
+	Phase          string `json:"phase"`
+	PhaseStarts    int    `json:"starts,omitempty"` // how often the phase has started its step or requested its reboot
+	LastBootID     string `json:"boot,omitempty"`   // the boot in which the last step or verification began
+	UnplannedBoots int    `json:"boots,omitempty"`  // the unplanned boots during this verification and its soak
+	FailedPhase    string `json:"failed,omitempty"` // the phase that has failed first
+	FailureExit    int    `json:"exit,omitempty"`   // the exit code for that failure
+	FailureCause   string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
 }
 
 // phaseRunner takes an order through its phases.
 type phaseRunner struct {
 	phaseState
-	machine      machine
-	phases       *wire.OrderPhases // nil if the order has only files
-	timeout      time.Duration     // of the script and of the undo, or 0
-	startBy      time.Time         // the script must begin before this time, unless it is zero
-	window       wire.DailyWindow
-	healthChecks *Checks // nil unless the order is that of a release
-	bootID       string  // the current boot
+	machine       machine
+	phases        *wire.OrderPhases // nil if the order has only files
+	scriptTimeout time.Duration     // of the script and of the undo, or 0
+	startBy       time.Time         // the script must begin before this time, unless it is zero
+	window        wire.DailyWindow
+	healthChecks  *ReleaseChecks // nil unless the order is that of a release
+	currentBootID string         // the current boot
 
 	result *shim.Result // nil until the order has ended
 }
@@ -100,15 +100,15 @@ func (c *phaseRunner) runPhase() {
 
 	switch c.Phase {
 	case wire.PhaseDownload:
-		c.download(ctx)
+		c.runDownloadPhase(ctx)
 	case wire.PhaseScript:
 		c.runScript(ctx)
 	case wire.PhaseReboot, wire.PhaseUndoReboot:
-		c.awaitBoot(ctx)
+		c.runRebootPhase(ctx)
 	case wire.PhaseUndo:
 		c.runUndo(ctx)
 	default:
-		c.verify(ctx)
+		c.runVerifyPhase(ctx)
 	}
 }
 
@@ -125,14 +125,14 @@ func (c *phaseRunner) phaseContext() (_ context.Context, release func()) {
 	if c.isUndoing() {
 		tolerated = 1
 	}
-	return contextUntilStops(c.machine, tolerated)
+	return cancelOnExtraStop(c.machine, tolerated)
 }
 
-// contextUntilStops returns a context that ends when there are more requests to stop than `tolerated`.
-func contextUntilStops(m machine, tolerated int) (_ context.Context, release func()) {
+// cancelOnExtraStop returns a context that ends when there are more requests to stop than `tolerated`.
+func cancelOnExtraStop(m machine, tolerated int) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	poll := func() {
-		if len(m.stopCauses()) > tolerated {
+		if len(m.stopRequestCauses()) > tolerated {
 			cancel(errStopped)
 		}
 	}
@@ -164,19 +164,19 @@ func sleep(ctx context.Context, d time.Duration) error {
 // enterPhase begins another phase.
 func (c *phaseRunner) enterPhase(phase string) {
 	c.Phase = phase
-	c.Starts = 0
+	c.PhaseStarts = 0
 	c.saveBestEffort()
 }
 
 // saveBestEffort saves a state whose loss is safe.
 func (c *phaseRunner) saveBestEffort() {
-	if err := c.machine.saveState(c.phaseState); err != nil {
+	if err := c.machine.savePhaseState(c.phaseState); err != nil {
 		c.machine.printf("cannot record the phase %s: %v", c.Phase, err)
 	}
 }
 
-// download brings the files, and then waits until the command can begin.
-func (c *phaseRunner) download(ctx context.Context) {
+// runDownloadPhase brings the files, and then waits until the command can begin.
+func (c *phaseRunner) runDownloadPhase(ctx context.Context) {
 	inTime := ctx
 	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
 		var cancel func()
@@ -184,20 +184,20 @@ func (c *phaseRunner) download(ctx context.Context) {
 		defer cancel()
 	}
 
-	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
+	if err := c.machine.stageFilesAndScripts(inTime); err != nil && inTime.Err() != nil {
 		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
 	} else if err != nil {
 		c.endWithoutRunning(ctx, "", err)
 	} else if c.phases != nil {
 		c.awaitWindow(ctx) // the plane can tell this wait from a command that runs
 		c.enterPhase(wire.PhaseScript)
-	} else if c.awaitStart(ctx) {
+	} else if c.awaitStartOrAbort(ctx) {
 		c.Phase = wire.PhaseScript
 	}
 }
 
-// awaitStart waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
-func (c *phaseRunner) awaitStart(ctx context.Context) bool {
+// awaitStartOrAbort waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
+func (c *phaseRunner) awaitStartOrAbort(ctx context.Context) bool {
 	c.awaitWindow(ctx)
 	c.waitOutShutdown(ctx, c.machine.shutdownPending)
 	expired := !c.startBy.IsZero() && time.Until(c.startDeadline(ctx)) <= 0
@@ -206,7 +206,7 @@ func (c *phaseRunner) awaitStart(ctx context.Context) bool {
 		c.endWithoutRunning(ctx, "", errStopped)
 	case expired:
 		c.endWithoutRunning(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
-	case c.machine.isKeyRejected(ctx):
+	case c.machine.isSignerOrAuthorRejected(ctx):
 		c.endWithoutRunning(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
 	}
 
@@ -215,18 +215,18 @@ func (c *phaseRunner) awaitStart(ctx context.Context) bool {
 
 // endWithoutRunning ends an order that has changed nothing.
 func (c *phaseRunner) endWithoutRunning(ctx context.Context, code string, why error) {
-	c.result = &shim.Result{Exit: ExitNotRun, Code: code, Phase: c.Phase}
+	c.result = &shim.Result{ExitCode: ExitNotRun, CauseCode: code, FailedPhase: c.Phase}
 	if failure, ok := errors.AsType[*startError](why); ok {
-		c.result.Exit = failure.exitCode()
-		c.result.Phase = wire.PhaseScript
+		c.result.ExitCode = failure.exitCode()
+		c.result.FailedPhase = wire.PhaseScript
 	}
-	if errors.Is(why, shim.ErrNoResponse) {
-		c.result.Code = wire.OrderTimedOut
+	if errors.Is(why, shim.ErrFileSystemUnresponsive) {
+		c.result.CauseCode = wire.OrderTimedOut
 	}
 	if ctx.Err() != nil {
 		why = errStopped
-		c.result.Exit = wire.ExitCutOff
-		c.result.Code = c.machine.stopCauses()[0]
+		c.result.ExitCode = wire.ExitCutOff
+		c.result.CauseCode = c.machine.stopRequestCauses()[0]
 	}
 	c.machine.printf("the command was not run because %v", why)
 }
@@ -248,90 +248,90 @@ func (c *phaseRunner) waitOutShutdown(ctx context.Context, going func() bool) (c
 func (c *phaseRunner) reportPhase(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	c.machine.reachPlane(ctx)
+	c.machine.reportAndReachPlane(ctx)
 }
 
 // recordStart records that the phase starts its step or requests its reboot once more.
 func (c *phaseRunner) recordStart() error {
-	c.Starts++
-	c.Boot = c.bootID
-	return c.machine.saveState(c.phaseState)
+	c.PhaseStarts++
+	c.LastBootID = c.currentBootID
+	return c.machine.savePhaseState(c.phaseState)
 }
 
 func (c *phaseRunner) runScript(ctx context.Context) {
-	r, known := c.machine.lastResult(wire.PhaseScript)
+	r, known := c.machine.lastStepResult(wire.PhaseScript)
 	switch {
-	case c.Starts == 0:
+	case c.PhaseStarts == 0:
 		c.reportPhase(ctx)
-		if !c.awaitStart(ctx) {
+		if !c.awaitStartOrAbort(ctx) {
 			return
 		}
 		if err := c.recordStart(); err != nil {
 			c.endWithoutRunning(ctx, "", fmt.Errorf("its start could not be recorded: %w", err))
 			return
 		}
-		r = c.machine.runStep(ctx, wire.PhaseScript, c.timeout)
+		r = c.machine.runStep(ctx, wire.PhaseScript, c.scriptTimeout)
 	case !known:
-		r = shim.Result{Exit: wire.ExitCutOff, Code: wire.OrderInterrupted}
+		r = shim.Result{ExitCode: wire.ExitCutOff, CauseCode: wire.OrderInterrupted}
 	}
 
 	switch {
-	case r.Unstarted:
-		c.result = &shim.Result{Exit: r.Exit, Code: r.Code, Phase: c.Phase}
-	case r.Exit != 0:
-		c.fail(ctx, r.Exit, stepError("the script", r))
+	case r.StartFailed:
+		c.result = &shim.Result{ExitCode: r.ExitCode, CauseCode: r.CauseCode, FailedPhase: c.Phase}
+	case r.ExitCode != 0:
+		c.undoOrFail(ctx, r.ExitCode, stepError("the script", r))
 	default:
-		c.advanceAfterChange(wire.PhaseReboot)
+		c.enterRebootOrVerify(wire.PhaseReboot)
 	}
 }
 
 func (c *phaseRunner) runUndo(ctx context.Context) {
-	r, known := c.machine.lastResult(wire.PhaseUndo)
-	if c.Starts == 0 || !known {
+	r, known := c.machine.lastStepResult(wire.PhaseUndo)
+	if c.PhaseStarts == 0 || !known {
 		c.waitOutShutdown(ctx, c.machine.shutdownUnderway)
 		switch {
 		case ctx.Err() != nil:
-			c.fail(ctx, c.Exit, errStopped)
+			c.undoOrFail(ctx, c.FailureExit, errStopped)
 			return
-		case c.Starts == maxStarts:
-			c.fail(ctx, c.Exit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
+		case c.PhaseStarts == maxStarts:
+			c.undoOrFail(ctx, c.FailureExit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
 			return
 		}
 
 		c.machine.printf("undoing the change")
-		c.machine.clearResult(wire.PhaseUndo)
+		c.machine.clearStepResult(wire.PhaseUndo)
 		c.recordStart() // an undo that is not counted is better than none
-		r = c.machine.runStep(ctx, wire.PhaseUndo, c.timeout)
+		r = c.machine.runStep(ctx, wire.PhaseUndo, c.scriptTimeout)
 	}
 
 	switch {
-	case wasInterrupted(r), r.Exit != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
-		c.machine.clearResult(wire.PhaseUndo)
-	case r.Exit != 0:
-		c.fail(ctx, c.Exit, stepError("the undo", r))
+	case wasInterrupted(r), r.ExitCode != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
+		c.machine.clearStepResult(wire.PhaseUndo)
+	case r.ExitCode != 0:
+		c.undoOrFail(ctx, c.FailureExit, stepError("the undo", r))
 	default:
-		c.advanceAfterChange(wire.PhaseUndoReboot)
+		c.enterRebootOrVerify(wire.PhaseUndoReboot)
 	}
 }
 
 // wasInterrupted reports whether a step was cut off by neither a person nor its time limit.
 func wasInterrupted(r shim.Result) bool {
-	return r.Code == wire.OrderShutDown || r.Code == wire.OrderInterrupted
+	return r.CauseCode == wire.OrderShutDown || r.CauseCode == wire.OrderInterrupted
 }
 
 // stepError describes a step that has failed.
 func stepError(what string, r shim.Result) error {
 	switch {
-	case r.Code == wire.OrderTimedOut:
+	case r.CauseCode == wire.OrderTimedOut:
 		return fmt.Errorf("%s reached its time limit", what)
-	case r.Code != "":
-		return fmt.Errorf("%s was interrupted (%s)", what, r.Code)
+	case r.CauseCode != "":
+		return fmt.Errorf("%s was interrupted (%s)", what, r.CauseCode)
 	}
-	return fmt.Errorf("%s exited with %d", what, r.Exit)
+	return fmt.Errorf("%s exited with %d", what, r.ExitCode)
 }
 
-// advanceAfterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
-func (c *phaseRunner) advanceAfterChange(reboot string) {
+// enterRebootOrVerify goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
+func (c *phaseRunner) enterRebootOrVerify(reboot string) {
 	if c.phases.Reboot || c.machine.shutdownPending() {
 		c.enterPhase(reboot)
 	} else {
@@ -340,8 +340,8 @@ func (c *phaseRunner) advanceAfterChange(reboot string) {
 }
 
 func (c *phaseRunner) enterVerification() {
-	c.Boot = c.bootID
-	c.Boots = 0
+	c.LastBootID = c.currentBootID
+	c.UnplannedBoots = 0
 	if c.isUndoing() {
 		c.machine.printf("verifying the undo")
 		c.enterPhase(wire.PhaseUndoVerify)
@@ -351,8 +351,8 @@ func (c *phaseRunner) enterVerification() {
 	}
 }
 
-// fail starts the undo, or ends the order.
-func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
+// undoOrFail starts the undo, or ends the order.
+func (c *phaseRunner) undoOrFail(ctx context.Context, exit int, why error) {
 	stopped := ctx.Err() != nil
 	if stopped {
 		why = errStopped
@@ -370,15 +370,15 @@ func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
 		return
 	}
 
-	c.Failed = c.Phase
-	c.Exit = exit
-	c.Cause = causeOf(why)
+	c.FailedPhase = c.Phase
+	c.FailureExit = exit
+	c.FailureCause = failureCause(why)
 
 	switch {
 	case c.phases.Undo != nil:
 		c.enterPhase(wire.PhaseUndo)
 	case stopped:
-		c.endWithFailure(c.machine.stopCauses()[0], "the order has no undo script, so the change remains in place")
+		c.endWithFailure(c.machine.stopRequestCauses()[0], "the order has no undo script, so the change remains in place")
 	default:
 		c.endWithFailure(wire.OrderUnverified, "the order has no undo script, so the change remains in place")
 	}
@@ -387,5 +387,5 @@ func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
 // endWithFailure ends an order that has failed.
 func (c *phaseRunner) endWithFailure(code, line string) {
 	c.machine.printf("%s", line)
-	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed, Warning: c.Cause}
+	c.result = &shim.Result{ExitCode: c.FailureExit, CauseCode: code, FailedPhase: c.FailedPhase, Warning: c.FailureCause}
 }

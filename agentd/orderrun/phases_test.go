@@ -23,7 +23,7 @@ type kiosk struct {
 	timeout time.Duration
 	startBy time.Time
 	window  wire.DailyWindow
-	checks  *Checks
+	checks  *ReleaseChecks
 	lag     time.Duration // how far the clock is behind the plane's
 
 	// These functions replace what a step does. Each step takes half a second before them.
@@ -87,7 +87,7 @@ func (k *kiosk) runUntilDown() *shim.Result {
 		}
 	}()
 
-	c := phaseRunner{phaseState: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, bootID: fmt.Sprint(k.boots),
+	c := phaseRunner{phaseState: k.saved, machine: k, phases: &k.phases, scriptTimeout: k.timeout, startBy: k.startBy, currentBootID: fmt.Sprint(k.boots),
 		window: k.window, healthChecks: k.checks}
 	return c.run()
 }
@@ -96,7 +96,7 @@ func (k *kiosk) runUntilDown() *shim.Result {
 func (k *kiosk) expect(t *testing.T, want, events string) {
 	t.Helper()
 	r := k.finish()
-	got := strings.Join(strings.Fields(fmt.Sprint(r.Exit, " ", r.Code, " ", r.Phase)), " ")
+	got := strings.Join(strings.Fields(fmt.Sprint(r.ExitCode, " ", r.CauseCode, " ", r.FailedPhase)), " ")
 	if happened := strings.Join(slices.Compact(slices.Clone(k.events)), " "); got != want || happened != events {
 		t.Errorf("the result is %q after %q, want %q after %q\n%s", got, happened, want, events, k.output)
 	}
@@ -120,12 +120,12 @@ func (k *kiosk) op() {
 	}
 }
 
-func (k *kiosk) prepare(context.Context) error {
+func (k *kiosk) stageFilesAndScripts(context.Context) error {
 	k.op()
 	return nil
 }
 
-func (k *kiosk) saveState(s phaseState) error {
+func (k *kiosk) savePhaseState(s phaseState) error {
 	k.op()
 	if k.diskFull {
 		return errors.New("disk full")
@@ -140,7 +140,7 @@ func (k *kiosk) runStep(ctx context.Context, step string, limit time.Duration) s
 		step = wire.PhaseVerify
 	}
 
-	k.clearResult(step)
+	k.clearStepResult(step)
 	k.events = append(k.events, step)
 	k.changed = k.changed || step == wire.PhaseScript
 	k.op()
@@ -156,15 +156,15 @@ func (k *kiosk) runStep(ctx context.Context, step string, limit time.Duration) s
 	sleep(job, time.Second/2)
 	if does := map[string]func(context.Context) int{wire.PhaseScript: k.script, wire.PhaseVerify: k.verify, wire.PhaseUndo: k.undo,
 		stepCheck: k.check, wire.PhaseUndoVerify: k.previousCheck}[step]; does != nil {
-		r.Exit = does(job)
+		r.ExitCode = does(job)
 	}
 
 	switch {
 	case ctx.Err() != nil:
-		r = shim.Result{Exit: 143, Code: wire.OrderStopped}
+		r = shim.Result{ExitCode: 143, CauseCode: wire.OrderStopped}
 	case job.Err() != nil:
-		r = shim.Result{Exit: 143, Code: wire.OrderTimedOut}
-	case step == wire.PhaseUndo && r.Exit == 0:
+		r = shim.Result{ExitCode: 143, CauseCode: wire.OrderTimedOut}
+	case step == wire.PhaseUndo && r.ExitCode == 0:
 		k.changed = false
 	}
 
@@ -176,14 +176,14 @@ func (k *kiosk) runStep(ctx context.Context, step string, limit time.Duration) s
 	return r
 }
 
-func (k *kiosk) lastResult(step string) (shim.Result, bool) {
+func (k *kiosk) lastStepResult(step string) (shim.Result, bool) {
 	r, known := k.results[step]
 	return r, known
 }
 
-func (k *kiosk) clearResult(step string) { delete(k.results, step) }
+func (k *kiosk) clearStepResult(step string) { delete(k.results, step) }
 
-func (k *kiosk) reachPlane(ctx context.Context) error {
+func (k *kiosk) reportAndReachPlane(ctx context.Context) error {
 	k.op()
 	if k.offline != nil && k.offline() {
 		sleep(ctx, 10*time.Second)
@@ -205,7 +205,7 @@ func (k *kiosk) reachDepot(ctx context.Context) error {
 
 func (k *kiosk) isBooting() bool { return k.boots > 0 && time.Since(k.bootedAt) < k.bootTakes }
 
-func (k *kiosk) inhibitors() string {
+func (k *kiosk) shutdownInhibitors() string {
 	if k.inhibited != nil && k.inhibited() {
 		return "the till"
 	}
@@ -213,7 +213,7 @@ func (k *kiosk) inhibitors() string {
 }
 
 func (k *kiosk) reboot(_ context.Context, despiteInhibitors bool) error {
-	if !despiteInhibitors && k.inhibitors() != "" {
+	if !despiteInhibitors && k.shutdownInhibitors() != "" {
 		return errors.New("operation inhibited")
 	}
 	if k.rebootFails {
@@ -232,18 +232,20 @@ func (k *kiosk) shutdownUnderway() bool {
 	return !k.goesDownAt.IsZero() && !time.Now().Before(k.goesDownAt)
 }
 
-func (k *kiosk) clockLag(context.Context) time.Duration { return k.lag }
+func (k *kiosk) clockLagBehindPlane(context.Context) time.Duration { return k.lag }
 
 func (k *kiosk) zone() *time.Location { return time.FixedZone("", 3600) }
 
-func (k *kiosk) isKeyRejected(context.Context) bool { return k.keyEnds > 0 && k.age() >= k.keyEnds }
+func (k *kiosk) isSignerOrAuthorRejected(context.Context) bool {
+	return k.keyEnds > 0 && k.age() >= k.keyEnds
+}
 
-func (k *kiosk) hasSlept() bool {
+func (k *kiosk) sleptSinceLastCall() bool {
 	defer func() { k.asleep = false }()
 	return k.asleep
 }
 
-func (k *kiosk) stopCauses() []string {
+func (k *kiosk) stopRequestCauses() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.causes
@@ -437,7 +439,7 @@ func TestRebootWaitsForInhibitor(t *testing.T) { // R47
 	})
 
 	onKiosk(t, "that comes right before the request", func(t *testing.T, k *kiosk) {
-		k.inhibited = func() bool { return k.saved.Starts > 0 && k.age() < time.Minute }
+		k.inhibited = func() bool { return k.saved.PhaseStarts > 0 && k.age() < time.Minute }
 		rebootsAfter(t, k, time.Minute)
 	})
 
@@ -614,7 +616,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 
 				reached = k.ops >= at
 				succeeded := *r == shim.Result{} && good && k.changed && k.count("undo") == 0
-				undone := r.Code == wire.OrderUndone && r.Exit != 0 && !k.changed && (!good || r.Phase == wire.PhaseScript)
+				undone := r.CauseCode == wire.OrderUndone && r.ExitCode != 0 && !k.changed && (!good || r.FailedPhase == wire.PhaseScript)
 				if k.count("script") > 1 || k.boots == 0 || !succeeded && !undone {
 					t.Errorf("%+v after %q\n%s", r, k.events, k.output)
 				}
@@ -629,5 +631,5 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 
 // A script can update the agent, so the next version must be able to continue the order.
 func TestFilesKeepTheirFormat(t *testing.T) {
-	golden.Documents(t, map[string]any{"plan": plan{}, "state": phaseState{}, "result": shim.Result{}})
+	golden.Documents(t, map[string]any{"plan": carrierPlan{}, "state": phaseState{}, "result": shim.Result{}})
 }

@@ -14,18 +14,18 @@ import (
 func TestScriptsAndFilesAreFlushedBeforeCommand(t *testing.T) { // R47, R51
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		h := &host{Session: Session{Dir: dir}, config: &shim.Config{Script: []byte("#!/bin/sh\n"), Argv: []string{"change"}}}
-		h.plan = plan{
-			Phases: &wire.OrderPhases{Undo: &wire.OrderScript{Name: "undo", Content: []byte("#!/bin/sh\n")}},
-			Each:   &perMachineFile{Name: "site", Archive: archiveOf(t, "site")},
-			Checks: &Checks{Own: &VerifyScript{}, EachDir: wire.Exact(dir + "/check/each")},
+		h := &carrier{Session: Session{Dir: dir}, sessionConfig: &shim.Config{Script: []byte("#!/bin/sh\n"), Argv: []string{"change"}}}
+		h.plan = carrierPlan{
+			Phases:   &wire.OrderPhases{Undo: &wire.OrderScript{Name: "undo", Content: []byte("#!/bin/sh\n")}},
+			EachFile: &perMachineFile{Name: "site", Archive: archiveOf(t, "site")},
+			Checks:   &ReleaseChecks{OwnVersion: &VerifyScript{}, EachFileDir: wire.Exact(dir + "/check/each")},
 		}
 		spool := filepath.Join(dir, shim.SpoolDir)
 		if err := errors.Join(os.Mkdir(dir+"/check", 0o700), os.Mkdir(spool, 0o700), os.WriteFile(spool+"/0", []byte("output"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 
-		if err := errors.Join(h.prepare(t.Context()), h.saveState(phaseState{Phase: wire.PhaseScript})); err != nil {
+		if err := errors.Join(h.stageFilesAndScripts(t.Context()), h.savePhaseState(phaseState{Phase: wire.PhaseScript})); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir, h.scriptPath(wire.PhaseUndo), filepath.Join(dir, shim.FilesDir, "site"), dir+"/check/each/site")
@@ -39,8 +39,8 @@ func TestOutputIsFlushedBeforeResult(t *testing.T) { // R39
 		spool := filepath.Join(dir, shim.SpoolDir)
 		if err := errors.Join(
 			os.Mkdir(spool, 0o700),
-			os.WriteFile(filepath.Join(dir, shim.CarryFile), PlanFor(&wire.Order{Phases: &wire.OrderPhases{}}, PlanOptions{}), 0o600),
-			shim.SaveUnfinished(dir, &shim.Config{Script: []byte("#!/missing/interpreter\n"), Argv: []string{"change"}}),
+			os.WriteFile(filepath.Join(dir, shim.CarryFile), EncodePlan(&wire.Order{Phases: &wire.OrderPhases{}}, PlanOptions{}), 0o600),
+			shim.PersistAsUnfinished(dir, &shim.Config{Script: []byte("#!/missing/interpreter\n"), Argv: []string{"change"}}),
 		); err != nil {
 			t.Fatal(err)
 		}

@@ -9,18 +9,18 @@ import (
 // inhibitorTimeout is how long programs can hold a reboot back. The rest of shutdownTimeout is for the reboot itself.
 const inhibitorTimeout = shutdownTimeout - 5*time.Minute
 
-func (c *phaseRunner) awaitBoot(ctx context.Context) {
-	if c.Boot != c.bootID {
+func (c *phaseRunner) runRebootPhase(ctx context.Context) {
+	if c.LastBootID != c.currentBootID {
 		c.machine.printf("the machine has booted")
-	} else if err := c.reboot(ctx); err != nil {
-		c.fail(ctx, exitUnverified, err)
+	} else if err := c.rebootAndWait(ctx); err != nil {
+		c.undoOrFail(ctx, exitUnverified, err)
 		return
 	}
 	c.enterVerification()
 }
 
-// reboot waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
-func (c *phaseRunner) reboot(ctx context.Context) error {
+// rebootAndWait waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
+func (c *phaseRunner) rebootAndWait(ctx context.Context) error {
 	c.machine.printf("waiting for the reboot")
 	c.reportPhase(ctx)
 	inTime, cancel := context.WithTimeout(ctx, shutdownTimeout)
@@ -46,7 +46,7 @@ func (c *phaseRunner) reboot(ctx context.Context) error {
 // a program has taken a lock in between.
 func (c *phaseRunner) requestReboot(ctx context.Context) error {
 	deadline := time.Now().Add(inhibitorTimeout)
-	for c.Starts < maxStarts {
+	for c.PhaseStarts < maxStarts {
 		inhibited, err := c.awaitInhibitors(ctx, deadline)
 		if err != nil {
 			return err
@@ -55,7 +55,7 @@ func (c *phaseRunner) requestReboot(ctx context.Context) error {
 			return err
 		}
 		err = c.machine.reboot(ctx, inhibited)
-		if err == nil || inhibited || c.machine.inhibitors() == "" {
+		if err == nil || inhibited || c.machine.shutdownInhibitors() == "" {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func (c *phaseRunner) requestReboot(ctx context.Context) error {
 func (c *phaseRunner) awaitInhibitors(ctx context.Context, deadline time.Time) (inhibited bool, _ error) {
 	named := ""
 	for {
-		holders := c.machine.inhibitors()
+		holders := c.machine.shutdownInhibitors()
 		switch {
 		case holders == "":
 			return false, nil

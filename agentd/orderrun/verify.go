@@ -33,8 +33,8 @@ var (
 	errRebooted         = errors.New("the machine rebooted")
 )
 
-// causeOf returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
-func causeOf(failure error) string {
+// failureCause returns the wire.OrderRecord.Cause of a failure, or "" if the phase says enough.
+func failureCause(failure error) string {
 	switch {
 	case errors.Is(failure, errPlaneUnreachable):
 		return wire.CauseNoPlane
@@ -46,25 +46,25 @@ func causeOf(failure error) string {
 	return ""
 }
 
-// verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
-func (c *phaseRunner) verify(ctx context.Context) {
-	if c.Boot != c.bootID {
-		c.Boot = c.bootID
-		c.Boots++
+// runVerifyPhase runs a verification with its soak. It returns without a change of the phase if both must begin again.
+func (c *phaseRunner) runVerifyPhase(ctx context.Context) {
+	if c.LastBootID != c.currentBootID {
+		c.LastBootID = c.currentBootID
+		c.UnplannedBoots++
 		c.saveBestEffort()
 		c.machine.printf("the machine rebooted; restarting verification")
 	}
 
-	if c.Boots >= maxUnplannedBoots {
-		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errRebooted, c.Boots))
+	if c.UnplannedBoots >= maxUnplannedBoots {
+		c.undoOrFail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errRebooted, c.UnplannedBoots))
 		return
 	}
 
-	c.machine.hasSlept()
+	c.machine.sleptSinceLastCall()
 	var warning string
-	err := c.runVerification(ctx)
+	err := c.reachVerifyAndSoak(ctx)
 	if err == nil {
-		warning, err = c.tryHealthCheck(ctx)
+		warning, err = c.tryStandaloneCheck(ctx)
 	}
 
 	switch {
@@ -72,21 +72,21 @@ func (c *phaseRunner) verify(ctx context.Context) {
 		c.machine.printf("the machine was suspended; restarting verification")
 	case err != nil && c.waitOutShutdown(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
 	case errors.Is(err, errPlaneUnreachable) && c.healthChecks != nil: // the plane can cause this, so it must not end a version (R53)
-		c.fail(ctx, wire.ExitPlaneUnreached, err)
+		c.undoOrFail(ctx, wire.ExitPlaneUnreached, err)
 	case err != nil:
-		c.fail(ctx, exitUnverified, err)
+		c.undoOrFail(ctx, exitUnverified, err)
 	case c.isUndoing():
 		c.endWithFailure(wire.OrderUndone, "the change is undone")
 	default:
-		ofDepot := c.depotWarning(ctx)
+		ofDepot := c.warnIfDepotUnreachable(ctx)
 		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
 		c.machine.printf("the change is verified")
 	}
 }
 
-// depotWarning returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
+// warnIfDepotUnreachable returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
 // machine still gets orders.
-func (c *phaseRunner) depotWarning(ctx context.Context) string {
+func (c *phaseRunner) warnIfDepotUnreachable(ctx context.Context) string {
 	try, cancel := context.WithTimeout(ctx, depotTimeout)
 	defer cancel()
 	err := c.machine.reachDepot(try)
@@ -100,16 +100,16 @@ func (c *phaseRunner) depotWarning(ctx context.Context) string {
 	return wire.WarningDepotUnreachable
 }
 
-func (c *phaseRunner) runVerification(ctx context.Context) error {
+func (c *phaseRunner) reachVerifyAndSoak(ctx context.Context) error {
 	deadline := time.Now().Add(c.verifyTimeout())
 	if c.phases.HasUndoOrReboot() {
 		c.awaitEndOfBoot(ctx)
 	}
 
-	if err := c.reachPlaneBy(ctx, deadline); err != nil {
+	if err := c.retryReachPlaneUntil(ctx, deadline); err != nil {
 		return err
 	}
-	if err := c.verifyBy(ctx, deadline); err != nil {
+	if err := c.retryVerifyUntil(ctx, deadline); err != nil {
 		return err
 	}
 	if c.isUndoing() || c.phases.SoakDuration() == 0 {
@@ -120,7 +120,7 @@ func (c *phaseRunner) runVerification(ctx context.Context) error {
 		return err
 	}
 
-	return c.reachPlaneBy(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
+	return c.retryReachPlaneUntil(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
 }
 
 // awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
@@ -142,21 +142,21 @@ func (c *phaseRunner) verifyTimeout() time.Duration {
 	return time.Duration(c.phases.WithinS) * time.Second
 }
 
-// checkUndisturbed returns an error if the last try does not count.
-func (c *phaseRunner) checkUndisturbed(ctx context.Context) error {
-	if ctx.Err() == nil && c.machine.hasSlept() {
+// checkNoSleepOrStop returns an error if the last try does not count.
+func (c *phaseRunner) checkNoSleepOrStop(ctx context.Context) error {
+	if ctx.Err() == nil && c.machine.sleptSinceLastCall() {
 		return errSlept
 	}
 	return context.Cause(ctx)
 }
 
-// reachPlaneBy returns nil as soon as the plane has answered.
-func (c *phaseRunner) reachPlaneBy(ctx context.Context, deadline time.Time) error {
+// retryReachPlaneUntil returns nil as soon as the plane has answered.
+func (c *phaseRunner) retryReachPlaneUntil(ctx context.Context, deadline time.Time) error {
 	var failure error
 	for delay := firstReachDelay; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
-		err := c.machine.reachPlane(try)
+		err := c.machine.reportAndReachPlane(try)
 		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
 			failure = err
 		}
@@ -166,7 +166,7 @@ func (c *phaseRunner) reachPlaneBy(ctx context.Context, deadline time.Time) erro
 			sleep(ctx, min(delay-time.Since(began), time.Until(deadline)))
 		}
 
-		if disturbed := c.checkUndisturbed(ctx); disturbed != nil || err == nil {
+		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
@@ -175,15 +175,15 @@ func (c *phaseRunner) reachPlaneBy(ctx context.Context, deadline time.Time) erro
 	}
 }
 
-// verifyBy returns nil as soon as the verification has passed.
-func (c *phaseRunner) verifyBy(ctx context.Context, deadline time.Time) error {
+// retryVerifyUntil returns nil as soon as the verification has passed.
+func (c *phaseRunner) retryVerifyUntil(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
 		err := c.tryVerifyScript(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
 			sleep(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
 		}
-		if disturbed := c.checkUndisturbed(ctx); disturbed != nil || err == nil {
+		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
@@ -206,7 +206,7 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 		}
 		began = time.Now()
 		err := c.tryVerifyScript(ctx, tryTimeout, true)
-		if disturbed := c.checkUndisturbed(ctx); disturbed != nil {
+		if disturbed := c.checkNoSleepOrStop(ctx); disturbed != nil {
 			return disturbed
 		}
 		if err != nil {
@@ -219,7 +219,7 @@ func (c *phaseRunner) soak(ctx context.Context) error {
 
 // tryVerifyScript runs the script that verifies, if the order has one.
 func (c *phaseRunner) tryVerifyScript(ctx context.Context, limit time.Duration, quietly bool) error {
-	step, name := c.verifyStep()
+	step, name := c.currentVerifyStep()
 	if step == "" {
 		return nil
 	}
@@ -229,7 +229,7 @@ func (c *phaseRunner) tryVerifyScript(ctx context.Context, limit time.Duration, 
 		run = c.machine.runStepQuietly
 	}
 
-	if r := run(ctx, step, limit); r.Exit != 0 {
+	if r := run(ctx, step, limit); r.ExitCode != 0 {
 		return stepError(string(name), r)
 	}
 

@@ -20,7 +20,7 @@ const memorySegmentSize = 64 << 10
 // memorySegments returns the segments that have not been written to disk yet.
 func (s *Spool) memorySegments() []segment {
 	i := len(s.segs)
-	for i > 0 && s.segs[i-1].memory != nil {
+	for i > 0 && s.segs[i-1].unsavedData != nil {
 		i--
 	}
 	return s.segs[i:]
@@ -30,8 +30,8 @@ func (s *Spool) memorySegments() []segment {
 // the amount that a client receives between two acknowledgements. At this limit, appendToMemory deletes
 // acknowledged output. It returns false if that does not make room.
 func (s *Spool) appendToMemory(rec []byte) bool {
-	for m := s.memorySegments(); len(m) > 0 && s.endOffset-m[0].start > s.AckInterval()+4*memorySegmentSize; m = s.memorySegments() {
-		if s.needsOldest() {
+	for m := s.memorySegments(); len(m) > 0 && s.endOffset-m[0].startOffset > s.AckIntervalBytes()+4*memorySegmentSize; m = s.memorySegments() {
+		if s.mustKeepOldestSegment() {
 			return false
 		}
 		s.dropOldest()
@@ -39,26 +39,26 @@ func (s *Spool) appendToMemory(rec []byte) bool {
 
 	if m := s.memorySegments(); len(m) == 0 || m[len(m)-1].fileSize >= memorySegmentSize {
 		s.closeFile()
-		s.segs = append(s.segs, segment{start: s.endOffset})
+		s.segs = append(s.segs, segment{startOffset: s.endOffset})
 	}
 
 	s.endOffset += int64(len(rec) - headerLen)
 	g := &s.segs[len(s.segs)-1]
-	g.memory = append(g.memory, rec...)
-	g.fileSize, g.end = int64(len(g.memory)), s.endOffset
+	g.unsavedData = append(g.unsavedData, rec...)
+	g.fileSize, g.endOffset = int64(len(g.unsavedData)), s.endOffset
 	return true
 }
 
-// flushLocked moves the segments in memory to files.
-func (s *Spool) flushLocked() error {
-	s.staleFiles = slices.DeleteFunc(s.staleFiles, remove)
+// saveMemorySegments moves the segments in memory to files.
+func (s *Spool) saveMemorySegments() error {
+	s.undeletedFiles = slices.DeleteFunc(s.undeletedFiles, ensureRemoved)
 	m := s.memorySegments()
 	for i := range m {
-		if err := os.WriteFile(s.path(m[i].start), m[i].memory, 0o600); err != nil {
-			os.Remove(s.path(m[i].start))
+		if err := os.WriteFile(s.path(m[i].startOffset), m[i].unsavedData, 0o600); err != nil {
+			os.Remove(s.path(m[i].startOffset))
 			return err
 		}
-		m[i].memory = nil
+		m[i].unsavedData = nil
 	}
 	return nil
 }
@@ -69,16 +69,16 @@ func (s *Spool) SaveToDisk() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		err := s.flushLocked()
-		if err == nil || (!s.dropsOldest && s.segs[0].end > s.ackedOffset) {
+		err := s.saveMemorySegments()
+		if err == nil || (!s.dropsOldest && s.segs[0].endOffset > s.ackedOffset) {
 			return err
 		}
 		s.dropOldest()
 	}
 }
 
-// remove removes a file, and reports whether the file is gone.
-func remove(path string) bool {
+// ensureRemoved removes a file, and reports whether the file is gone.
+func ensureRemoved(path string) bool {
 	err := os.Remove(path)
 	return err == nil || errors.Is(err, fs.ErrNotExist)
 }

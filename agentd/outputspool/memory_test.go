@@ -19,13 +19,13 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		want := make([]byte, 6*MinLimit)
 		rand.Read(want)
 		go write(s, Stdout, want)
-		if synctest.Wait(); !s.IsBlocked() || s.SaveToDisk() == nil {
+		if synctest.Wait(); !s.IsAppendBlocked() || s.SaveToDisk() == nil {
 			t.Fatalf("the spool does not wait for an acknowledgement: %+v", s.State())
 		}
 
 		var got []byte
 		for len(got) < len(want) {
-			s.Ack(int64(len(got)) - s.AckInterval())
+			s.Ack(int64(len(got)) - s.AckIntervalBytes())
 			synctest.Wait()
 			more, _ := readAll(t, c, 1000)
 			if len(more) == 0 {
@@ -38,7 +38,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 			t.Fatal("the output differs")
 		}
 
-		s.dir, s.staleFiles[0] = dir, dir+"/0000000000000000"+segmentSuffix
+		s.dir, s.undeletedFiles[0] = dir, dir+"/0000000000000000"+segmentSuffix
 		if err := s.SaveToDisk(); err != nil {
 			t.Fatal(err)
 		}

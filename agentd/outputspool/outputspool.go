@@ -4,13 +4,13 @@
 // files with Open.
 //
 // Offsets count the payload bytes of both streams together. The spool holds the contiguous
-// range [Oldest, End). It consists of segment files, so that the oldest output can be
+// range [Oldest, EndOffset). It consists of segment files, so that the oldest output can be
 // deleted a file at a time. A segment file is named by the offset of its first byte. It
 // contains records: one byte for the stream, a four-byte big-endian length, and the data.
 //
-// The invariant is that every byte below End is completely on disk, because End advances
+// The invariant is that every byte below EndOffset is completely on disk, because EndOffset advances
 // only after the write has succeeded. A crash or a full disk can leave a partial record, but
-// only at End. Cursors never read beyond End, and Open ignores a partial record at the end
+// only at EndOffset. Cursors never read beyond EndOffset, and Open ignores a partial record at the end
 // of the last segment. The one exception is a disk that cannot be written: see memory.go.
 //
 // Records are not synced to disk. The spool has to survive the end of any process, but not a
@@ -56,9 +56,9 @@ const (
 // The spool must hold all those records plus two segments.
 const MinLimit = 512 << 10
 
-// AckInterval returns how many bytes of output a client may receive between acknowledgements. The value is
+// AckIntervalBytes returns how many bytes of output a client may receive between acknowledgements. The value is
 // small enough that a command never waits for space while its clients keep up.
-func (s *Spool) AckInterval() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
+func (s *Spool) AckIntervalBytes() int64 { return min(max(s.maxDiskBytes/16, MaxRecord), 1<<20) }
 
 // brokenDiskTimeout is how long Append retries a write that fails for a reason other than a full disk. After
 // that, Append deletes old output and, if that does not help, discards new output. The timeout applies only if
@@ -66,11 +66,11 @@ func (s *Spool) AckInterval() int64 { return min(max(s.limit/16, MaxRecord), 1<<
 const brokenDiskTimeout = 10 * time.Second
 
 type segment struct {
-	start    int64 // output offset of the segment's first byte
-	end      int64 // output offset just past the segment's last byte
-	fileSize int64 // length of the file in bytes
+	startOffset int64 // output offset of the segment's first byte
+	endOffset   int64 // output offset just past the segment's last byte
+	fileSize    int64 // length of the file in bytes
 
-	memory []byte // the segment's content; nil once it is on disk
+	unsavedData []byte // the segment's content; nil once it is on disk
 }
 
 // Spool is the writing side of a spool. It is safe for concurrent use.
@@ -79,24 +79,24 @@ type Spool struct {
 	// because another account may have created a directory at the same path. Set it before the first use.
 	IsDirRemoved func() bool
 
-	dir         string
-	limit       int64
-	segSize     int64
-	dropsOldest bool
+	dir             string
+	maxDiskBytes    int64
+	maxSegmentBytes int64
+	dropsOldest     bool
 
-	mu             sync.Mutex
-	changed        chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
-	segs           []segment
-	file           *os.File // the last segment, open for writing
-	endOffset      int64
-	ackedOffset    int64
-	holdOffset     int64 // see HoldFrom; -1 before its first call
-	lostBytes      int64
-	blockedWriters int // number of blocked Append calls
-	closed         bool
-	stop           chan struct{}
-	failingSince   time.Time // when writes began to fail; zero after a success
-	staleFiles     []string  // segment files that are no longer needed but could not be removed
+	mu                 sync.Mutex
+	changed            chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
+	segs               []segment
+	lastSegmentFile    *os.File // the last segment, open for writing
+	endOffset          int64
+	ackedOffset        int64
+	retainFromOffset   int64 // see RetainFrom; -1 before its first call
+	lostBytes          int64
+	blockedWriters     int // number of blocked Append calls
+	closed             bool
+	stop               chan struct{}
+	writesFailingSince time.Time // when writes began to fail; zero after a success
+	undeletedFiles     []string  // segment files that are no longer needed but could not be removed
 }
 
 // Create creates an empty spool in dir, which must not exist yet. The spool uses at most `limit`
@@ -112,13 +112,13 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 		return nil, err
 	}
 	preallocate(f, preallocBytes)
-	s.file, s.segs = f, []segment{{}}
+	s.lastSegmentFile, s.segs = f, []segment{{}}
 	return s, nil
 }
 
 func newSpool(dir string, limit int64, drop bool) *Spool {
 	limit = max(limit, MinLimit)
-	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), dropsOldest: drop, holdOffset: -1, stop: make(chan struct{})}
+	return &Spool{dir: dir, maxDiskBytes: limit, maxSegmentBytes: min(max(limit/8, 8<<10), 4<<20), dropsOldest: drop, retainFromOffset: -1, stop: make(chan struct{})}
 }
 
 // preallocBytes is how much disk space the first segment allocates in advance, in bytes. If a command fills the
@@ -157,7 +157,7 @@ func (s *Spool) Append(stream byte, recs ...[]byte) (n int, end Position, err er
 			if end, err = s.appendOne(rec); err != nil {
 				return 0, end, err
 			}
-		} else if s.makeRoom(int64(len(rec))) && s.write(rec) == nil {
+		} else if s.makeRoom(int64(len(rec))) && s.writeRecordToDisk(rec) == nil {
 			end = s.endPosition()
 		} else {
 			break
@@ -177,13 +177,13 @@ func (s *Spool) appendOne(rec []byte) (Position, error) {
 		}
 
 		if !s.makeRoom(int64(len(rec))) {
-			s.wait(0)
+			s.awaitChange(0)
 			continue
 		}
 
-		err := s.write(rec)
+		err := s.writeRecordToDisk(rec)
 		if err == nil {
-			s.failingSince = time.Time{}
+			s.writesFailingSince = time.Time{}
 			return s.endPosition(), nil
 		}
 
@@ -192,14 +192,14 @@ func (s *Spool) appendOne(rec []byte) (Position, error) {
 		// directory was removed, its output is discarded.
 		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		removed := errors.Is(err, fs.ErrNotExist)
-		if s.failingSince.IsZero() {
-			s.failingSince = time.Now()
+		if s.writesFailingSince.IsZero() {
+			s.writesFailingSince = time.Now()
 		}
 
 		switch {
 		// The disk is not full, so deleting old output would not help. Retry the write.
-		case s.dropsOldest && !full && !removed && time.Since(s.failingSince) < brokenDiskTimeout:
-			s.wait(retryInterval)
+		case s.dropsOldest && !full && !removed && time.Since(s.writesFailingSince) < brokenDiskTimeout:
+			s.awaitChange(retryInterval)
 		case (s.dropsOldest || removed) && len(s.segs) > 0:
 			s.dropOldest()
 		case s.dropsOldest, removed:
@@ -209,7 +209,7 @@ func (s *Spool) appendOne(rec []byte) (Position, error) {
 		case s.appendToMemory(rec):
 			return s.endPosition(), nil
 		default:
-			s.wait(retryInterval)
+			s.awaitChange(retryInterval)
 		}
 	}
 }
@@ -217,11 +217,11 @@ func (s *Spool) appendOne(rec []byte) (Position, error) {
 // endPosition returns the end of the last record.
 func (s *Spool) endPosition() Position {
 	g := s.segs[len(s.segs)-1]
-	return Position{s.endOffset, g.start, g.fileSize}
+	return Position{s.endOffset, g.startOffset, g.fileSize}
 }
 
-// wait releases the mutex until the spool changes or, if d is not zero, until d has passed.
-func (s *Spool) wait(d time.Duration) {
+// awaitChange releases the mutex until the spool changes or, if d is not zero, until d has passed.
+func (s *Spool) awaitChange(d time.Duration) {
 	ch := s.changeChan()
 	s.blockedWriters++
 	s.mu.Unlock()
@@ -267,8 +267,8 @@ func (s *Spool) diskBytes() (n int64) {
 }
 
 func (s *Spool) makeRoom(n int64) bool {
-	for s.diskBytes()+n > s.limit && len(s.segs) > 0 {
-		if !s.dropsOldest && s.needsOldest() {
+	for s.diskBytes()+n > s.maxDiskBytes && len(s.segs) > 0 {
+		if !s.dropsOldest && s.mustKeepOldestSegment() {
 			return false
 		}
 		s.dropOldest()
@@ -276,12 +276,12 @@ func (s *Spool) makeRoom(n int64) bool {
 	return true
 }
 
-// needsOldest reports whether a client must still get output from the oldest segment.
-func (s *Spool) needsOldest() bool {
-	if s.holdOffset >= 0 {
-		return s.segs[0].end > s.holdOffset
+// mustKeepOldestSegment reports whether a client must still get output from the oldest segment.
+func (s *Spool) mustKeepOldestSegment() bool {
+	if s.retainFromOffset >= 0 {
+		return s.segs[0].endOffset > s.retainFromOffset
 	}
-	return s.segs[0].end > s.ackedOffset
+	return s.segs[0].endOffset > s.ackedOffset
 }
 
 func (s *Spool) dropOldest() {
@@ -289,21 +289,21 @@ func (s *Spool) dropOldest() {
 	if len(s.segs) == 1 {
 		s.closeFile()
 	}
-	s.segs[0].memory = nil
+	s.segs[0].unsavedData = nil
 	s.segs = s.segs[1:]
-	s.lostBytes += g.end - max(g.start, min(s.ackedOffset, g.end))
-	if g.memory == nil && !remove(s.path(g.start)) {
-		s.staleFiles = append(s.staleFiles, s.path(g.start))
+	s.lostBytes += g.endOffset - max(g.startOffset, min(s.ackedOffset, g.endOffset))
+	if g.unsavedData == nil && !ensureRemoved(s.path(g.startOffset)) {
+		s.undeletedFiles = append(s.undeletedFiles, s.path(g.startOffset))
 	}
 }
 
 func (s *Spool) closeFile() {
-	if s.file != nil {
+	if s.lastSegmentFile != nil {
 		if n := len(s.segs); n == 1 && s.segs[0].fileSize < preallocBytes {
-			s.file.Truncate(s.segs[0].fileSize) // frees the rest of the reserved space
+			s.lastSegmentFile.Truncate(s.segs[0].fileSize) // frees the rest of the reserved space
 		}
-		s.file.Close()
-		s.file = nil
+		s.lastSegmentFile.Close()
+		s.lastSegmentFile = nil
 	}
 }
 
@@ -319,39 +319,39 @@ func segmentPath(dir string, start int64) string {
 	return filepath.Join(dir, fmt.Sprintf("%016x%s", start, segmentSuffix))
 }
 
-func (s *Spool) write(rec []byte) error {
-	if err := s.flushLocked(); err != nil {
+func (s *Spool) writeRecordToDisk(rec []byte) error {
+	if err := s.saveMemorySegments(); err != nil {
 		return err
 	}
 
-	if s.file == nil || s.segs[len(s.segs)-1].fileSize >= s.segSize {
+	if s.lastSegmentFile == nil || s.segs[len(s.segs)-1].fileSize >= s.maxSegmentBytes {
 		f, err := os.OpenFile(s.path(s.endOffset), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err
 		}
 		s.closeFile()
-		s.file = f
-		if n := len(s.segs); n == 0 || s.segs[n-1].start != s.endOffset {
-			s.segs = append(s.segs, segment{start: s.endOffset, end: s.endOffset})
+		s.lastSegmentFile = f
+		if n := len(s.segs); n == 0 || s.segs[n-1].startOffset != s.endOffset {
+			s.segs = append(s.segs, segment{startOffset: s.endOffset, endOffset: s.endOffset})
 		}
 	}
 
 	g := &s.segs[len(s.segs)-1]
-	if _, err := s.file.WriteAt(rec, g.fileSize); err != nil {
+	if _, err := s.lastSegmentFile.WriteAt(rec, g.fileSize); err != nil {
 		// Remove the part of the record that was written. If that fails, the next record overwrites
 		// it.
-		s.file.Truncate(g.fileSize)
-		if g.end == g.start {
+		s.lastSegmentFile.Truncate(g.fileSize)
+		if g.endOffset == g.startOffset {
 			s.closeFile()
-			os.Remove(s.path(g.start))
+			os.Remove(s.path(g.startOffset))
 			s.segs = s.segs[:len(s.segs)-1]
 		}
 		return err
 	}
 
 	g.fileSize += int64(len(rec))
-	g.end += int64(len(rec) - headerLen)
-	s.endOffset = g.end
+	g.endOffset += int64(len(rec) - headerLen)
+	s.endOffset = g.endOffset
 	return nil
 }
 
@@ -364,8 +364,8 @@ func (s *Spool) AllowDropping() {
 	s.notifyChange()
 }
 
-// IsBlocked reports whether a Append call is blocked because the spool is full or the disk cannot be written.
-func (s *Spool) IsBlocked() bool {
+// IsAppendBlocked reports whether an Append call is blocked because the spool is full or the disk cannot be written.
+func (s *Spool) IsAppendBlocked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.blockedWriters > 0
@@ -381,20 +381,20 @@ func (s *Spool) Ack(offset int64) {
 	}
 }
 
-// HoldFrom makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
+// RetainFrom makes a full spool keep the output from an offset on, instead of all unacknowledged output. The offset can move in
 // both directions. With math.MaxInt64, Append waits for nobody.
-func (s *Spool) HoldFrom(offset int64) {
+func (s *Spool) RetainFrom(offset int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.holdOffset = offset
+	s.retainFromOffset = offset
 	s.notifyChange()
 }
 
-// Trim deletes the segments that are acknowledged and no longer written to.
-func (s *Spool) Trim() {
+// DeleteAckedSegments deletes the segments that are acknowledged and no longer written to.
+func (s *Spool) DeleteAckedSegments() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.segs) > 0 && s.segs[0].end <= s.ackedOffset && (s.closed || len(s.segs) > 1) {
+	for len(s.segs) > 0 && s.segs[0].endOffset <= s.ackedOffset && (s.closed || len(s.segs) > 1) {
 		s.dropOldest()
 	}
 }
@@ -412,19 +412,19 @@ func (s *Spool) Close() {
 	}
 }
 
-// State describes the output in a spool. The spool holds the offsets [Oldest, End). State also counts the
+// State describes the output in a spool. The spool holds the offsets [Oldest, EndOffset). State also counts the
 // bytes that were lost before a client acknowledged them.
 type State struct {
-	Oldest, End, LostBytes int64
+	OldestOffset, EndOffset, LostBytes int64
 }
 
 // State returns the range of output offsets that the spool currently holds.
 func (s *Spool) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := State{Oldest: s.endOffset, End: s.endOffset, LostBytes: s.lostBytes}
+	st := State{OldestOffset: s.endOffset, EndOffset: s.endOffset, LostBytes: s.lostBytes}
 	if len(s.segs) > 0 {
-		st.Oldest = s.segs[0].start
+		st.OldestOffset = s.segs[0].startOffset
 	}
 	return st
 }
@@ -434,9 +434,9 @@ func (s *Spool) Cursor(from int64) *Cursor {
 	return &Cursor{segmentPath: s.path, offset: max(from, 0), locate: func(at int64) (State, segment) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		st := State{Oldest: s.endOffset, End: s.endOffset}
+		st := State{OldestOffset: s.endOffset, EndOffset: s.endOffset}
 		if len(s.segs) > 0 {
-			st.Oldest = s.segs[0].start
+			st.OldestOffset = s.segs[0].startOffset
 		}
 		return st, segmentAt(s.segs, at)
 	}}
@@ -445,9 +445,9 @@ func (s *Spool) Cursor(from int64) *Cursor {
 // segmentAt returns the segment that contains the byte at the given offset. If there is no such segment, the
 // result has start == -1. The segments must not change during the call.
 func segmentAt(segs []segment, at int64) segment {
-	i := sort.Search(len(segs), func(i int) bool { return segs[i].end > at })
+	i := sort.Search(len(segs), func(i int) bool { return segs[i].endOffset > at })
 	if i == len(segs) {
-		return segment{start: -1}
+		return segment{startOffset: -1}
 	}
 	return segs[i]
 }

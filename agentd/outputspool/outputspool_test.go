@@ -55,8 +55,8 @@ func readAll(t interface{ Fatalf(string, ...any) }, c *Cursor, limit int) (out [
 		}
 
 		if ch.Data == nil {
-			lost += ch.To - ch.Offset
-			out = append(out, make([]byte, ch.To-ch.Offset)...)
+			lost += ch.LostEndOffset - ch.Offset
+			out = append(out, make([]byte, ch.LostEndOffset-ch.Offset)...)
 			continue
 		}
 		out = append(out, ch.Data...)
@@ -76,7 +76,7 @@ func TestCursorReadsSameBytesFromAnyOffset(t *testing.T) { // R34
 			r.Fatal(err)
 		}
 
-		s.segSize = 4 << 10
+		s.maxSegmentBytes = 4 << 10
 		var want []byte
 		rnd := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 1))
 		for range rapid.IntRange(1, 40).Draw(r, "writes") {
@@ -121,7 +121,7 @@ func TestDropKeepsNewestOutputAndCountsLoss(t *testing.T) {
 	}
 
 	st := s.State()
-	if st.End != int64(len(want)) || st.Oldest == 0 || st.LostBytes != st.Oldest {
+	if st.EndOffset != int64(len(want)) || st.OldestOffset == 0 || st.LostBytes != st.OldestOffset {
 		t.Fatalf("State: got %+v, want the full length with the oldest output counted as lost", st)
 	}
 
@@ -130,7 +130,7 @@ func TestDropKeepsNewestOutputAndCountsLoss(t *testing.T) {
 	}
 
 	got, lost := readAll(t, s.Cursor(0), MaxRecord)
-	if lost != st.Oldest || !bytes.Equal(got[lost:], want[lost:]) {
+	if lost != st.OldestOffset || !bytes.Equal(got[lost:], want[lost:]) {
 		t.Fatalf("%d lost, %d read", lost, len(got))
 	}
 }
@@ -278,7 +278,7 @@ func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 	}
 
 	n, end, err := s.Append(Stdout, recs[:]...)
-	if err != nil || n == 0 || n == all || end.Offset != int64(n)*MaxRecord || end.Offset != s.State().End {
+	if err != nil || n == 0 || n == all || end.Offset != int64(n)*MaxRecord || end.Offset != s.State().EndOffset {
 		t.Fatalf("%d records, %+v, %v", n, end, err)
 	}
 
@@ -297,7 +297,7 @@ func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 // client gets all output from memory, Next is never called and cannot close the segment.
 func TestSkipToClosesOldSegment(t *testing.T) {
 	s := create(t, MinLimit, false)
-	s.segSize = 1
+	s.maxSegmentBytes = 1
 	rec := func(data string) Position {
 		_, at, err := s.Append(Stdout, append(make([]byte, Headroom), data...))
 		if err != nil {
@@ -329,7 +329,7 @@ func TestCloseEndsWaitingRecord(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- write(s, Stdout, make([]byte, 2*MinLimit)) }()
 		synctest.Wait()
-		if !s.IsBlocked() {
+		if !s.IsAppendBlocked() {
 			t.Fatal("the record does not wait")
 		}
 		s.Close()
@@ -345,7 +345,7 @@ func TestDropEndsWaitingRecord(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- write(s, Stdout, make([]byte, 3*MinLimit)) }()
 		synctest.Wait()
-		if !s.IsBlocked() {
+		if !s.IsAppendBlocked() {
 			t.Fatal("the record does not wait")
 		}
 
@@ -354,7 +354,7 @@ func TestDropEndsWaitingRecord(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if st := s.State(); st.End != 3*MinLimit || st.LostBytes == 0 || st.Oldest == 0 {
+		if st := s.State(); st.EndOffset != 3*MinLimit || st.LostBytes == 0 || st.OldestOffset == 0 {
 			t.Errorf("State: got %+v, want all output accepted and some of it dropped", st)
 		}
 	})
@@ -374,7 +374,7 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 	}
 
 	const all = MaxRecord + 3*MinLimit
-	if st := s.State(); st.End != all || st.LostBytes == 0 {
+	if st := s.State(); st.EndOffset != all || st.LostBytes == 0 {
 		t.Errorf("State: got %+v, want st.End = %v and st.Lost other than 0", st, all)
 	}
 
@@ -477,8 +477,8 @@ func FuzzOpen(f *testing.F) {
 		}
 
 		got, lost := readAll(t, st.Cursor(0), MaxRecord)
-		if int64(len(got)) != st.State().End || lost != 0 || len(got) > len(in) {
-			t.Fatalf("%d bytes of %d, end %d", len(got), len(in), st.State().End)
+		if int64(len(got)) != st.State().EndOffset || lost != 0 || len(got) > len(in) {
+			t.Fatalf("%d bytes of %d, end %d", len(got), len(in), st.State().EndOffset)
 		}
 	})
 }
@@ -503,7 +503,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 	for at := int64(0); at < total; {
 		changed := s.next()
 		st := s.State()
-		if st.End-at >= together {
+		if st.EndOffset-at >= together {
 			at += together
 			s.Ack(at)
 			continue
@@ -513,7 +513,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 		case <-changed:
 		case <-time.After(time.Minute):
 			s.Close()
-			t.Fatalf("the command waits at offset %d, and the client waits for offset %d", st.End, at+together)
+			t.Fatalf("the command waits at offset %d, and the client waits for offset %d", st.EndOffset, at+together)
 		}
 	}
 

@@ -35,17 +35,17 @@ func Open(dir string) (*Reader, error) {
 		if err != nil || start < 0 {
 			continue
 		}
-		st.segs = append(st.segs, segment{start: start, end: start})
+		st.segs = append(st.segs, segment{startOffset: start, endOffset: start})
 	}
 
-	sort.Slice(st.segs, func(i, j int) bool { return st.segs[i].start < st.segs[j].start })
+	sort.Slice(st.segs, func(i, j int) bool { return st.segs[i].startOffset < st.segs[j].startOffset })
 	for i := range st.segs {
 		g := &st.segs[i]
 		if i+1 < len(st.segs) {
-			g.end = st.segs[i+1].start
+			g.endOffset = st.segs[i+1].startOffset
 			continue
 		}
-		if g.end, err = lastOffset(segmentPath(dir, g.start), g.start); err != nil {
+		if g.endOffset, err = scanSegmentEnd(segmentPath(dir, g.startOffset), g.startOffset); err != nil {
 			return nil, err
 		}
 	}
@@ -53,8 +53,8 @@ func Open(dir string) (*Reader, error) {
 	return st, nil
 }
 
-// lastOffset returns the offset after the last complete record of a segment file.
-func lastOffset(path string, start int64) (int64, error) {
+// scanSegmentEnd returns the offset after the last complete record of a segment file.
+func scanSegmentEnd(path string, start int64) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, err
@@ -85,7 +85,7 @@ func lastOffset(path string, start int64) (int64, error) {
 func (s *Reader) State() State {
 	var st State
 	if n := len(s.segs); n > 0 {
-		st.Oldest, st.End = s.segs[0].start, s.segs[n-1].end
+		st.OldestOffset, st.EndOffset = s.segs[0].startOffset, s.segs[n-1].endOffset
 	}
 	return st
 }
@@ -102,23 +102,23 @@ type Cursor struct {
 	offset      int64
 	locate      func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
 
-	file         *os.File
-	source       io.ReaderAt // the file, or the content of a segment in memory
-	segmentStart int64       // start offset of the open segment
-	filePos      int64       // position of the next record in the segment file
-	recordOffset int64       // output offset of the next record
-	buf          []byte      // read-ahead buffer; starts at filePos in the segment file
-	spoolEnd     int64       // State.End at the last call of Next
-	bufEnd       int64       // State.End when buf was filled; later bytes may be a partial record
-	skipTo       Position
+	file             *os.File
+	source           io.ReaderAt // the file, or the content of a segment in memory
+	segmentStart     int64       // start offset of the open segment
+	filePos          int64       // position of the next record in the segment file
+	nextRecordOffset int64       // output offset of the next record
+	buf              []byte      // read-ahead buffer; starts at filePos in the segment file
+	spoolEnd         int64       // State.EndOffset at the last call of Next
+	spoolEndAtFill   int64       // State.EndOffset when buf was filled; later bytes may be a partial record
+	skipTarget       Position
 }
 
-// Chunk is a piece of output. If Data is nil, the output in [Offset, To) was deleted.
+// Chunk is a piece of output. If Data is nil, the output in [Offset, LostEndOffset) was deleted.
 type Chunk struct {
-	Stream byte
-	Offset int64
-	Data   []byte // valid until the next call of Next
-	To     int64
+	Stream        byte
+	Offset        int64
+	Data          []byte // valid until the next call of Next
+	LostEndOffset int64
 }
 
 // errDamaged means that a segment file is too short or contains invalid records.
@@ -130,7 +130,7 @@ func (c *Cursor) Offset() int64 { return c.offset }
 // SkipTo moves the cursor to the end of a record. The caller uses it to skip output that it has already sent
 // without reading it from the spool.
 func (c *Cursor) SkipTo(to Position) {
-	c.offset, c.skipTo = to.Offset, to
+	c.offset, c.skipTarget = to.Offset, to
 	if to.segmentStart != c.segmentStart {
 		c.Close() // a deleted file uses disk space for as long as it is open
 	}
@@ -141,26 +141,26 @@ func (c *Cursor) SkipTo(to Position) {
 func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 	for {
 		st, g := c.locate(c.offset)
-		if c.offset >= st.End {
+		if c.offset >= st.EndOffset {
 			return Chunk{}, false, nil
 		}
 
-		c.spoolEnd = st.End
-		if c.offset < st.Oldest {
-			chunk = Chunk{Offset: c.offset, To: st.Oldest}
-			c.offset = st.Oldest
+		c.spoolEnd = st.EndOffset
+		if c.offset < st.OldestOffset {
+			chunk = Chunk{Offset: c.offset, LostEndOffset: st.OldestOffset}
+			c.offset = st.OldestOffset
 			return chunk, true, nil
 		}
 
-		if g.memory != nil {
-			if c.segmentStart != g.start {
-				c.rewind(g.start)
+		if g.unsavedData != nil {
+			if c.segmentStart != g.startOffset {
+				c.resetToSegment(g.startOffset)
 			}
-			c.source = bytes.NewReader(g.memory)
-		} else if c.file == nil || c.segmentStart != g.start {
-			if err := c.open(g.start); err != nil {
+			c.source = bytes.NewReader(g.unsavedData)
+		} else if c.file == nil || c.segmentStart != g.startOffset {
+			if err := c.open(g.startOffset); err != nil {
 				if errors.Is(err, os.ErrNotExist) {
-					if now, _ := c.locate(c.offset); now.Oldest > c.offset {
+					if now, _ := c.locate(c.offset); now.OldestOffset > c.offset {
 						continue // the segment was deleted in the meantime
 					}
 				}
@@ -168,23 +168,23 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 			}
 		}
 
-		if p := c.skipTo; p.segmentStart == c.segmentStart && p.Offset > c.recordOffset && p.Offset <= c.offset {
-			c.filePos, c.recordOffset, c.buf = p.filePos, p.Offset, c.buf[:0]
+		if p := c.skipTarget; p.segmentStart == c.segmentStart && p.Offset > c.nextRecordOffset && p.Offset <= c.offset {
+			c.filePos, c.nextRecordOffset, c.buf = p.filePos, p.Offset, c.buf[:0]
 		}
 
-		return c.readRecord(limit)
+		return c.readChunk(limit)
 	}
 }
 
-// rewind closes the open segment, and goes to the first record of the segment that begins at the offset
+// resetToSegment closes the open segment, and goes to the first record of the segment that begins at the offset
 // `start`.
-func (c *Cursor) rewind(start int64) {
+func (c *Cursor) resetToSegment(start int64) {
 	c.Close()
-	c.segmentStart, c.filePos, c.recordOffset, c.buf = start, 0, start, c.buf[:0]
+	c.segmentStart, c.filePos, c.nextRecordOffset, c.buf = start, 0, start, c.buf[:0]
 }
 
 func (c *Cursor) open(start int64) error {
-	c.rewind(start)
+	c.resetToSegment(start)
 	f, err := os.Open(c.segmentPath(start))
 	if err != nil {
 		return err
@@ -193,10 +193,10 @@ func (c *Cursor) open(start int64) error {
 	return nil
 }
 
-// readRecord returns the next bytes of output, stopping at the end of the current record.
-func (c *Cursor) readRecord(limit int) (Chunk, bool, error) {
+// readChunk returns the next bytes of output, stopping at the end of the current record.
+func (c *Cursor) readChunk(limit int) (Chunk, bool, error) {
 	for {
-		if c.recordOffset >= c.bufEnd {
+		if c.nextRecordOffset >= c.spoolEndAtFill {
 			c.buf = c.buf[:0]
 		}
 
@@ -210,9 +210,9 @@ func (c *Cursor) readRecord(limit int) (Chunk, bool, error) {
 			return Chunk{}, false, errDamaged
 		}
 
-		if c.recordOffset+n <= c.offset {
+		if c.nextRecordOffset+n <= c.offset {
 			c.skip(headerLen + n)
-			c.recordOffset += n
+			c.nextRecordOffset += n
 			continue
 		}
 
@@ -221,7 +221,7 @@ func (c *Cursor) readRecord(limit int) (Chunk, bool, error) {
 			return Chunk{}, false, err
 		}
 
-		data := rec[headerLen:][c.offset-c.recordOffset:]
+		data := rec[headerLen:][c.offset-c.nextRecordOffset:]
 		chunk := Chunk{Stream: stream, Offset: c.offset, Data: data[:min(len(data), limit)]}
 		c.offset += int64(len(chunk.Data))
 		return chunk, true, nil
@@ -239,7 +239,7 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 
 	full := c.buf[:cap(c.buf)]
 	m, err := c.source.ReadAt(full, c.filePos)
-	c.bufEnd = c.spoolEnd
+	c.spoolEndAtFill = c.spoolEnd
 
 	c.buf = full[:m]
 	if m >= n {

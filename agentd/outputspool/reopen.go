@@ -20,10 +20,10 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 	}
 
 	s := newSpool(dir, limit, drop)
-	s.endOffset = stored.State().End
+	s.endOffset = stored.State().EndOffset
 	for _, g := range stored.segs {
-		path := s.path(g.start)
-		end, err := lastOffset(path, g.start)
+		path := s.path(g.startOffset)
+		end, err := scanSegmentEnd(path, g.startOffset)
 		if err != nil {
 			return nil, err
 		}
@@ -35,12 +35,12 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 
 		g.fileSize = info.Size()
 		s.segs = append(s.segs, g)
-		for end != g.end && len(s.segs) > 0 {
+		for end != g.endOffset && len(s.segs) > 0 {
 			s.dropOldest()
 		}
 	}
 
-	if last := len(s.segs) - 1; last >= 0 && s.segs[last].start == s.endOffset { // the next write creates this file again
+	if last := len(s.segs) - 1; last >= 0 && s.segs[last].startOffset == s.endOffset { // the next write creates this file again
 		s.segs = s.segs[:last]
 	}
 

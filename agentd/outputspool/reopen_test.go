@@ -57,7 +57,7 @@ func TestReopenContinuesAfterPowerCut(t *testing.T) {
 			}
 
 			want := append(bytes.Repeat([]byte("a"), int(c.end-c.oldest)), "after the boot"...)
-			if stored.State().Oldest != c.oldest || !bytes.Equal(got, want) {
+			if stored.State().OldestOffset != c.oldest || !bytes.Equal(got, want) {
 				t.Errorf("read %d bytes of %+v, want %d from %d on", len(got), stored.State(), len(want), c.oldest)
 			}
 		})

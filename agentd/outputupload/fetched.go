@@ -14,23 +14,23 @@ import (
 	"fleet.example/fleet/core/depot/filearchive"
 )
 
-// sendFetched sends the next piece of the archive that package orderrun has left. It reports whether more follow.
-func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
+// sendArchivePiece sends the next piece of the archive that package orderrun has left. It reports whether more follow.
+func (j *job) sendArchivePiece(ctx context.Context) (more bool, err error) {
 	t := &j.checkpoint
-	piece, last, err := readPiece(filepath.Join(j.dir, shim.FetchedFile), t.NextFetched)
-	if errors.Is(err, fs.ErrNotExist) && t.NextFetched == 0 {
+	piece, last, err := readPiece(filepath.Join(j.sessionDir, shim.FetchedFile), t.NextFetchedPiece)
+	if errors.Is(err, fs.ErrNotExist) && t.NextFetchedPiece == 0 {
 		last = true
-		piece, err = archiveWithoutFiles()
+		piece, err = packFailureArchive()
 	}
 	if err != nil {
 		return false, err
 	}
 
-	if _, err := j.put(ctx, t.object(depot.StreamFetched, t.NextFetched), piece, last); err != nil || last {
+	if _, err := j.sealAndPut(ctx, t.depotObject(depot.StreamFetched, t.NextFetchedPiece), piece, last); err != nil || last {
 		return false, err
 	}
 
-	t.NextFetched++
+	t.NextFetchedPiece++
 	j.saveCheckpoint()
 	return true, nil
 }
@@ -54,8 +54,8 @@ func readPiece(path string, number int) (piece []byte, last bool, err error) {
 	return piece, rest <= depot.FilesPieceBytes, err
 }
 
-// archiveWithoutFiles tells the reader not to wait.
-func archiveWithoutFiles() ([]byte, error) {
+// packFailureArchive tells the reader not to wait.
+func packFailureArchive() ([]byte, error) {
 	var archive bytes.Buffer
 	packer := filearchive.NewPacker(&archive)
 	packer.OnFailure = func(error) {}

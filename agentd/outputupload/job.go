@@ -27,11 +27,11 @@ const (
 // maxRetryDelay is the longest delay after a failure.
 const maxRetryDelay = 5 * time.Minute
 
-// maxSilences is how often a Storage is used again after depot.ErrIdleTimeout.
-const maxSilences = 2
+// maxIdleTimeouts is how often a Storage is used again after depot.ErrIdleTimeout.
+const maxIdleTimeouts = 2
 
 var (
-	errDeadline       = errors.New("upload incomplete: the order's depot storage expired")
+	errStorageExpired = errors.New("upload incomplete: the order's depot storage expired")
 	errSessionRemoved = errors.New("the session was removed")
 	errPaused         = errors.New("the agent is stopped")
 )
@@ -39,21 +39,21 @@ var (
 // job is the upload for one session.
 type job struct {
 	*Uploader
-	session, dir string
-	wake         chan struct{}
+	sessionID, sessionDir string
+	wake                  chan struct{}
 
-	checkpoint     Checkpoint
-	outputComplete bool    // the session's output is complete
-	isStuck        bool    // the retries have reached their longest delay
-	storage        Storage // nil until it is needed, and after a failure
+	checkpoint      Checkpoint
+	outputComplete  bool    // the session's output is complete
+	atMaxRetryDelay bool    // the retries have reached their longest delay
+	storage         Storage // nil until it is needed, and after a failure
 }
 
-func (j *job) checkpointPath() string { return filepath.Join(j.dir, shim.UploadFile) }
+func (j *job) checkpointPath() string { return filepath.Join(j.sessionDir, shim.UploadFile) }
 
 func (j *job) run(ctx context.Context) {
 	defer j.disconnect()
-	if err := durable.ReadJSON(j.checkpointPath(), &j.checkpoint); err != nil || j.checkpoint.Order == "" {
-		j.Log.Warn("cannot read the state of an upload", "session", j.session, "error", err)
+	if err := durable.ReadJSON(j.checkpointPath(), &j.checkpoint); err != nil || j.checkpoint.OrderID == "" {
+		j.Log.Warn("cannot read the state of an upload", "session", j.sessionID, "error", err)
 		return
 	}
 
@@ -62,13 +62,13 @@ func (j *job) run(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		j.Log.Warn("the output of an order stays on this machine", "order", j.checkpoint.Order, "session", j.session, "error", err)
+		j.Log.Warn("the output of an order stays on this machine", "order", j.checkpoint.OrderID, "session", j.sessionID, "error", err)
 	}
 
 	// The checkpoint goes first. Without its archive, it would tell the depot that nothing was packed.
 	for _, name := range []string{shim.UploadFile, shim.FetchedFile, shim.SealedFile} {
-		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
+		if err := os.Remove(filepath.Join(j.sessionDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			j.Log.Warn("cannot remove the state of an upload", "session", j.sessionID, "error", err)
 		}
 	}
 }
@@ -82,13 +82,13 @@ func (j *job) upload(ctx context.Context) error {
 
 	delay := minPollInterval
 	for {
-		if err := j.wait(ctx, delay); err != nil {
+		if err := j.waitForDelayOrEnd(ctx, delay); err != nil {
 			return err
 		}
 
-		before := j.checkpoint.Next.Number + j.checkpoint.NextFetched
+		before := j.checkpoint.NextSpan.ObjectNumber + j.checkpoint.NextFetchedPiece
 		err := j.sendAvailable(ctx)
-		if j.checkpoint.Next.Number+j.checkpoint.NextFetched > before || depot.MadeProgress(err) {
+		if j.checkpoint.NextSpan.ObjectNumber+j.checkpoint.NextFetchedPiece > before || depot.MadeProgress(err) {
 			retries.Reset()
 		}
 
@@ -98,15 +98,15 @@ func (j *job) upload(ctx context.Context) error {
 		case err == nil:
 			failing = false
 			retries.Reset()
-			delay = min(max(time.Since(began)/j.pollDivisor(), minPollInterval), maxPollInterval)
+			delay = min(max(time.Since(began)/j.pollIntervalDivisor(), minPollInterval), maxPollInterval)
 			continue
 		case j.PlaneNow().After(j.checkpoint.Depot.Until.Time):
-			return fmt.Errorf("%w: %w", errDeadline, err)
+			return fmt.Errorf("%w: %w", errStorageExpired, err)
 		case !failing:
-			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.Order, "error", err)
+			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.OrderID, "error", err)
 		}
 		// After a silence, keep the writer, which is more patient on its next attempt.
-		if !errors.Is(err, depot.ErrIdleTimeout) || silences == maxSilences {
+		if !errors.Is(err, depot.ErrIdleTimeout) || silences == maxIdleTimeouts {
 			j.disconnect()
 			silences = 0
 		} else {
@@ -115,12 +115,12 @@ func (j *job) upload(ctx context.Context) error {
 
 		failing = true
 		delay = retries.Next()
-		j.isStuck = delay == maxRetryDelay
+		j.atMaxRetryDelay = delay == maxRetryDelay
 	}
 }
 
-// pollDivisor makes the polls rarer for an order that has a fixed number of objects.
-func (j *job) pollDivisor() time.Duration {
+// pollIntervalDivisor makes the polls rarer for an order that has a fixed number of objects.
+func (j *job) pollIntervalDivisor() time.Duration {
 	if j.checkpoint.Depot.Puts != nil {
 		return 4
 	}
@@ -135,13 +135,13 @@ func isPermanent(err error) bool {
 	return errors.Is(err, errSessionRemoved)
 }
 
-// wait returns after the delay, or when the session ends.
-func (j *job) wait(ctx context.Context, delay time.Duration) error {
+// waitForDelayOrEnd returns after the delay, or when the session ends.
+func (j *job) waitForDelayOrEnd(ctx context.Context, delay time.Duration) error {
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
 
 	for {
-		if !j.outputComplete && j.Sessions.IsOutputComplete(j.session) {
+		if !j.outputComplete && j.Sessions.IsOutputComplete(j.sessionID) {
 			j.outputComplete = true
 			return nil
 		}
@@ -177,15 +177,15 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 	if _, err := os.Lstat(j.checkpointPath()); errors.Is(err, fs.ErrNotExist) {
 		return false, errSessionRemoved
 	}
-	if j.checkpoint.OutputSent {
-		return j.sendFetched(ctx)
+	if j.checkpoint.AllOutputSent {
+		return j.sendArchivePiece(ctx)
 	}
 
-	return j.sendOutput(ctx)
+	return j.sendOutputPart(ctx)
 }
 
-func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
-	stored, err := outputspool.Open(filepath.Join(j.dir, shim.SpoolDir))
+func (j *job) sendOutputPart(ctx context.Context) (more bool, err error) {
+	stored, err := outputspool.Open(filepath.Join(j.sessionDir, shim.SpoolDir))
 	if errors.Is(err, fs.ErrNotExist) { // the session has not begun, or a power cut has taken its output
 		stored, err = &outputspool.Reader{}, nil
 	}
@@ -194,55 +194,55 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 	}
 
 	t := &j.checkpoint
-	if !t.Next.Fixed {
-		if state := stored.State(); !t.fixNextSpan(state.Oldest, state.End, j.outputComplete) {
+	if !t.NextSpan.RangeFixed {
+		if state := stored.State(); !t.chooseNextSpan(state.OldestOffset, state.EndOffset, j.outputComplete) {
 			return false, nil
 		}
-		if shim.IsUnfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
-			shim.FlushOutput(j.dir)
+		if shim.IsUnfinished(j.sessionDir) { // after a power cut, other output must not get the offsets that the depot has
+			shim.SyncSessionFiles(j.sessionDir)
 		}
 		j.saveCheckpoint()
 	}
 
-	next := t.Next
+	next := t.NextSpan
 	part, err := readPart(stored, next)
 	if err != nil && !j.outputComplete {
 		return false, err // the session host may just have deleted old output
 	}
 
 	if next.Last {
-		j.sendTrailer(ctx)
+		j.sendStdoutSizeTrailer(ctx)
 	}
 
-	size, err := j.put(ctx, t.object(depot.StreamOutput, next.Number), part.Encode(), next.Last)
+	size, err := j.sealAndPut(ctx, t.depotObject(depot.StreamOutput, next.ObjectNumber), part.Encode(), next.Last)
 	if err != nil {
 		return false, err
 	}
 
 	if next.Last {
-		j.replaceParts(ctx, stored)
-		t.OutputSent = true
+		j.consolidateSmallOutput(ctx, stored)
+		t.AllOutputSent = true
 		return len(t.Depot.Fetch) > 0, nil
 	}
 
-	t.UsedBytes += depot.QuotaCost(size)
-	t.Next = span{Number: next.Number + 1, From: next.To}
+	t.QuotaUsedBytes += depot.QuotaCost(size)
+	t.NextSpan = span{ObjectNumber: next.ObjectNumber + 1, From: next.To}
 	return j.outputComplete || next.To-next.From == depot.MaxPartBytes, nil
 }
 
 func (j *job) saveCheckpoint() {
 	err := durable.WriteFile(j.checkpointPath(), j.checkpoint.encode(), 0o600)
-	if err == nil && j.checkpoint.Next.Number == 0 {
-		err = durable.SyncDir(filepath.Dir(j.dir))
+	if err == nil && j.checkpoint.NextSpan.ObjectNumber == 0 {
+		err = durable.SyncDir(filepath.Dir(j.sessionDir))
 	}
 	if err != nil {
-		j.Log.Debug("cannot save the state of an upload", "session", j.session, "error", err)
+		j.Log.Debug("cannot save the state of an upload", "session", j.sessionID, "error", err)
 	}
 }
 
 // readPart returns what the spool has of a range. After an error, the part has the output up to the damage.
 func readPart(stored *outputspool.Reader, s span) (depot.Part, error) {
-	part := depot.Part{Offset: min(max(s.From, stored.State().Oldest), s.To)}
+	part := depot.Part{Offset: min(max(s.From, stored.State().OldestOffset), s.To)}
 	cursor := stored.Cursor(part.Offset)
 	defer cursor.Close()
 	for cursor.Offset() < s.To {
@@ -255,14 +255,14 @@ func readPart(stored *outputspool.Reader, s span) (depot.Part, error) {
 	return part, nil
 }
 
-// put seals and sends an object, and returns its size without compression, so that the limit of the output does not
+// sealAndPut seals and sends an object, and returns its size without compression, so that the limit of the output does not
 // depend on its content.
-func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (size int64, err error) {
+func (j *job) sealAndPut(ctx context.Context, o depot.Object, body []byte, last bool) (size int64, err error) {
 	if j.IsPaused() {
 		return 0, errPaused
 	}
 
-	data, kept, err := j.seal(o, body, last)
+	data, kept, err := j.loadOrSeal(o, body, last)
 	if err != nil {
 		return 0, err
 	}
@@ -271,7 +271,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if kept || len(data) <= depot.SmallObjectBytes {
 		err = j.storage.Put(ctx, o, data)
 	} else {
-		err = j.sendAndStore(ctx, o, data)
+		err = j.putAndSaveIfSlow(ctx, o, data)
 	}
 	if err == nil {
 		os.Remove(j.sealedPath())
@@ -282,7 +282,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 
 func (j *job) connect() {
 	if j.storage == nil {
-		j.storage = j.Dial(&j.checkpoint.Depot.DepotGrant, j.isStuck)
+		j.storage = j.Dial(&j.checkpoint.Depot.DepotGrant, j.atMaxRetryDelay)
 	}
 }
 

@@ -54,7 +54,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 	must(t, err)
 
 	d := &wire.OrderDepot{Readers: []string{m.key.PublicKey()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
-	checkpoint := Checkpoint{Order: "o", Depot: *d, UsedBytes: usedBytes}
+	checkpoint := Checkpoint{OrderID: "o", Depot: *d, QuotaUsedBytes: usedBytes}
 	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
 
 	m.start()
@@ -78,7 +78,7 @@ func (m *machine) start() {
 	}
 }
 
-func (m *machine) UploadDirs() map[string]string {
+func (m *machine) PendingUploadDirs() map[string]string {
 	if !shim.HasMarker(m.dir, shim.UploadFile) {
 		return nil
 	}
@@ -134,7 +134,7 @@ func (m *machine) after(d time.Duration, change func()) {
 	m.mu.Lock()
 	change()
 	m.mu.Unlock()
-	m.uploader.OnSessionChange()
+	m.uploader.NotifySessionChange()
 	time.Sleep(d)
 	synctest.Wait()
 }
@@ -171,8 +171,8 @@ func (m *machine) uploaded() string {
 
 func (m *machine) want(uploaded string, pending bool) {
 	m.t.Helper()
-	if got := m.uploaded(); got != uploaded || (m.UploadDirs() != nil) != pending {
-		m.t.Errorf("want %.40q, got %.40q (%d bytes) and the uploads %v", uploaded, got, len(got), m.UploadDirs())
+	if got := m.uploaded(); got != uploaded || (m.PendingUploadDirs() != nil) != pending {
+		m.t.Errorf("want %.40q, got %.40q (%d bytes) and the uploads %v", uploaded, got, len(got), m.PendingUploadDirs())
 	}
 }
 

@@ -15,19 +15,19 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 		var checkpoint Checkpoint
 		checkpoint.Depot.Puts = new(wire.DepotPuts)
 		var end, sent int64
-		for poll := 1; !checkpoint.Next.Last; poll++ {
+		for poll := 1; !checkpoint.NextSpan.Last; poll++ {
 			end = int64(min(poll, 1000)) * c.perPoll
-			if !checkpoint.fixNextSpan(0, end, poll >= 1000) {
+			if !checkpoint.chooseNextSpan(0, end, poll >= 1000) {
 				continue
 			}
-			next := checkpoint.Next
+			next := checkpoint.NextSpan
 			sent += next.To - next.From
 			if !next.Last {
-				checkpoint.Next = span{Number: next.Number + 1, From: next.To}
+				checkpoint.NextSpan = span{ObjectNumber: next.ObjectNumber + 1, From: next.To}
 			}
 		}
 
-		if last := checkpoint.Next; last.Number >= depot.MaxOutputPuts || last.To != end || (sent == end) != c.whole {
+		if last := checkpoint.NextSpan; last.ObjectNumber >= depot.MaxOutputPuts || last.To != end || (sent == end) != c.whole {
 			t.Errorf("%s: sent %d of %d bytes, and ended with %+v", name, sent, end, last)
 		}
 	}

@@ -7,17 +7,17 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// sendTrailer sends depot.EncodeTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
+// sendStdoutSizeTrailer sends depot.EncodeTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
 // never waits for it. After a failure, the reader assumes that standard output is incomplete.
-func (j *job) sendTrailer(ctx context.Context) {
+func (j *job) sendStdoutSizeTrailer(ctx context.Context) {
 	t := &j.checkpoint
-	exit, err := shim.ReadExit(j.dir)
+	exit, err := shim.ReadExit(j.sessionDir)
 	if err != nil || exit.StdoutBytes == nil || j.IsPaused() {
 		return
 	}
 
-	trailer := t.object(depot.StreamOutput, t.Next.Number+1)
-	mayHaveGaps := exit.Lost > 0 || t.isFull()
+	trailer := t.depotObject(depot.StreamOutput, t.NextSpan.ObjectNumber+1)
+	mayHaveGaps := exit.LostBytes > 0 || t.isQuotaNearlyUsed()
 	hasSlot := t.Depot.Puts == nil || trailer.Number < depot.MaxOutputPuts
 	if !mayHaveGaps || !hasSlot {
 		return
@@ -29,6 +29,6 @@ func (j *job) sendTrailer(ctx context.Context) {
 		err = j.storage.Put(ctx, trailer, data)
 	}
 	if err != nil {
-		j.Log.Debug("cannot upload the size of an order's standard output", "order", t.Order, "error", err)
+		j.Log.Debug("cannot upload the size of an order's standard output", "order", t.OrderID, "error", err)
 	}
 }

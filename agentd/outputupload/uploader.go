@@ -14,8 +14,8 @@ import (
 
 // Sessions gives access to the sessions that have a checkpoint. Its methods are safe for concurrent use.
 type Sessions interface {
-	// UploadDirs returns the directories of these sessions by their IDs.
-	UploadDirs() map[string]string
+	// PendingUploadDirs returns the directories of these sessions by their IDs.
+	PendingUploadDirs() map[string]string
 	// IsOutputComplete reports whether the session's output is complete.
 	IsOutputComplete(id string) bool
 }
@@ -44,18 +44,18 @@ type Uploader struct {
 	PlaneNow func() time.Time
 	Log      hclog.Logger
 
-	changed   chan struct{}
-	sendSlots chan struct{}
+	sessionsChanged chan struct{}
+	sendSlots       chan struct{}
 }
 
 // Init prepares the uploader.
 func (u *Uploader) Init() {
-	u.changed = make(chan struct{}, 1)
+	u.sessionsChanged = make(chan struct{}, 1)
 	u.sendSlots = make(chan struct{}, maxObjectsInMemory)
 }
 
-// OnSessionChange says that the session of an order has started or ended. It does not block.
-func (u *Uploader) OnSessionChange() { trySignal(u.changed) }
+// NotifySessionChange says that the session of an order has started or ended. It does not block.
+func (u *Uploader) NotifySessionChange() { trySignal(u.sessionsChanged) }
 
 func trySignal(c chan struct{}) {
 	select {
@@ -73,10 +73,10 @@ func (u *Uploader) Run(ctx context.Context) {
 	for {
 		// A job stays in the map as long as its checkpoint exists, so one that has given up does not start again.
 		current := map[string]*job{}
-		for id, dir := range u.Sessions.UploadDirs() {
+		for id, dir := range u.Sessions.PendingUploadDirs() {
 			j := jobs[id]
 			if j == nil {
-				j = &job{Uploader: u, session: id, dir: dir, wake: make(chan struct{}, 1)}
+				j = &job{Uploader: u, sessionID: id, sessionDir: dir, wake: make(chan struct{}, 1)}
 				working.Go(func() { j.run(ctx) })
 			}
 			trySignal(j.wake)
@@ -87,7 +87,7 @@ func (u *Uploader) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-u.changed:
+		case <-u.sessionsChanged:
 		}
 	}
 }

@@ -13,20 +13,20 @@ import (
 // certificate has expired or is not valid yet. This error says nothing about the machine's credential (R22,
 // R27).
 type ClockError struct {
-	// MinOffset is a lower bound on this machine's clock error: how far the current time lies outside the certificate's
+	// MinSkew is a lower bound on this machine's clock error: how far the current time lies outside the certificate's
 	// validity period. It is positive if the clock is ahead.
-	MinOffset           time.Duration
+	MinSkew             time.Duration
 	NotBefore, NotAfter time.Time
 }
 
 // Error names the zone, because people elsewhere read the text too.
 func (e *ClockError) Error() string {
-	if e.MinOffset < 0 {
+	if e.MinSkew < 0 {
 		return fmt.Sprintf("the plane's certificate is not valid before %s UTC: this machine's clock is at least %s behind, or the plane's clock is ahead",
-			e.NotBefore.UTC().Format(time.DateTime), describeDuration(-e.MinOffset))
+			e.NotBefore.UTC().Format(time.DateTime), describeDuration(-e.MinSkew))
 	}
 	return fmt.Sprintf("the plane's certificate expired at %s UTC: this machine's clock is at least %s ahead, or the certificate was not renewed",
-		e.NotAfter.UTC().Format(time.DateTime), describeDuration(e.MinOffset))
+		e.NotAfter.UTC().Format(time.DateTime), describeDuration(e.MinSkew))
 }
 
 // describeDuration formats a duration for people to read, using years or days if it is long.
@@ -41,10 +41,10 @@ func describeDuration(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// clockError returns a ClockError if the plane's certificate failed verification only because `now` is outside
+// diagnoseClockSkew returns a ClockError if the plane's certificate failed verification only because `now` is outside
 // its validity period. It returns nil if the host name or the chain is wrong too, as with a captive portal's
 // expired certificate.
-func (c *Client) clockError(err error, now time.Time) *ClockError {
+func (c *Client) diagnoseClockSkew(err error, now time.Time) *ClockError {
 	var failed *tls.CertificateVerificationError
 	if !errors.As(err, &failed) || len(failed.UnverifiedCertificates) == 0 {
 		return nil
@@ -70,9 +70,9 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 
 	switch {
 	case now.Before(off.NotBefore):
-		off.MinOffset = now.Sub(off.NotBefore)
+		off.MinSkew = now.Sub(off.NotBefore)
 	case now.After(off.NotAfter):
-		off.MinOffset = now.Sub(off.NotAfter)
+		off.MinSkew = now.Sub(off.NotAfter)
 	default:
 		return nil
 	}

@@ -22,8 +22,8 @@ func (c *Client) UploadLog(ctx context.Context, cred credential.Credential, requ
 	if err := c.post(ctx, wire.PathLogUpload+"?"+q.Encode(), cred, "", packed, &receipt); err != nil {
 		return err
 	}
-	if receipt.Machine != cred.Machine {
-		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
+	if receipt.Machine != cred.MachineID {
+		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
 	}
 	return nil
 }

@@ -16,42 +16,42 @@ type mutualTransport struct {
 	template       *http.Transport // cloned for each certificate; never used directly
 	getCertificate func() *tls.Certificate
 
-	mu   sync.Mutex
-	cert *tls.Certificate
-	pool *http.Transport // presents only cert; nil before the first use
+	mu            sync.Mutex
+	cert          *tls.Certificate
+	certTransport *http.Transport // presents only cert; nil before the first use
 }
 
 func (m *mutualTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	pool := m.currentPool()
+	pool := m.transportForCurrentCert()
 	resp, err := pool.RoundTrip(r)
-	if pool != m.currentPool() {
+	if pool != m.transportForCurrentCert() {
 		pool.CloseIdleConnections() // also closes this request's connection once the answer is read
 	}
 	return resp, err
 }
 
-func (m *mutualTransport) CloseIdleConnections() { m.currentPool().CloseIdleConnections() }
+func (m *mutualTransport) CloseIdleConnections() { m.transportForCurrentCert().CloseIdleConnections() }
 
-// currentPool returns the pool for the certificate that getCertificate() returns now.
-func (m *mutualTransport) currentPool() *http.Transport {
+// transportForCurrentCert returns the pool for the certificate that getCertificate() returns now.
+func (m *mutualTransport) transportForCurrentCert() *http.Transport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	cert := m.getCertificate()
-	if m.pool != nil {
+	if m.certTransport != nil {
 		if cert == m.cert {
-			return m.pool
+			return m.certTransport
 		}
-		m.pool.CloseIdleConnections()
+		m.certTransport.CloseIdleConnections()
 	}
 
-	m.cert, m.pool = cert, m.template.Clone()
-	m.pool.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	m.cert, m.certTransport = cert, m.template.Clone()
+	m.certTransport.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if cert == nil {
 			return nil, errors.New("this machine has no client certificate")
 		}
 		return cert, nil
 	}
 
-	return m.pool
+	return m.certTransport
 }

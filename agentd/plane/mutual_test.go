@@ -56,7 +56,7 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	var presented atomic.Pointer[tls.Certificate]
-	c, err := NewMutual(credential.Plane{RootsPEM: string(roots)}, nil, proxy.Setting{}, server.URL, presented.Load)
+	c, err := NewMutual(credential.PlaneConfig{RootsPEM: string(roots)}, nil, proxy.Setting{}, server.URL, presented.Load)
 	if err != nil {
 		t.Fatal(err)
 	}

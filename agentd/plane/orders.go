@@ -62,6 +62,6 @@ func (o OrderClient) send(ctx context.Context, path, id string, body, into any) 
 	return err
 }
 
-// Rejected reports whether the plane will never accept this request, for example because it does not
+// IsPermanent reports whether the plane will never accept this request, for example because it does not
 // know the order.
-func (r *Refusal) Rejected() bool { return r.notFound || r.badRequest }
+func (r *Refusal) IsPermanent() bool { return r.notFound || r.badRequest }

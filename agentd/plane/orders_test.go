@@ -36,11 +36,11 @@ func TestUnknownOrderIsRejected(t *testing.T) {
 	p, doc := fakeplane.Start(t)
 	o := OrderClient{connect(t, p), cred(doc)}
 	var r *Refusal
-	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{State: wire.OrderDone}); !errors.As(err, &r) || !r.Rejected() {
+	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{State: wire.OrderDone}); !errors.As(err, &r) || !r.IsPermanent() {
 		t.Errorf("ReportOrder: got %v, want a rejection", err)
 	}
-	o.Credential.Machine = wire.NewMachineID()
-	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{}); !errors.As(err, &r) || r.Rejected() {
+	o.Credential.MachineID = wire.NewMachineID()
+	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{}); !errors.As(err, &r) || r.IsPermanent() {
 		t.Errorf("a refused credential looks like an unknown order: %v", err)
 	}
 }

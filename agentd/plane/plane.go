@@ -56,13 +56,13 @@ type Client struct {
 	usesMutualTLS bool // the client presents a certificate instead of a bearer token
 	shortForm     shortForm
 
-	// Receipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
+	// RollbackReceipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
 	// receipt, except a short check-in on an open connection (R45).
-	Receipts *receipt.Keeper
+	RollbackReceipts *receipt.Keeper
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
-func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Client, error) {
+func New(p credential.PlaneConfig, gate *wire.CredentialGate, via proxy.Setting) (*Client, error) {
 	tr, err := newTransport(p, via)
 	if err != nil {
 		return nil, err
@@ -73,9 +73,9 @@ func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Cli
 }
 
 // NewMutual returns a client that authenticates with a client certificate to the listener at url. Each
-// request presents the certificate that getCertificate() returns. A connection that was opened with another
+// request presents the certificate that source() returns. A connection that was opened with another
 // certificate is not used again.
-func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
+func NewMutual(p credential.PlaneConfig, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
 	p.URL = url
 	tr, err := newTransport(p, via)
 	if err != nil {
@@ -86,7 +86,7 @@ func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting,
 	return c, nil
 }
 
-func newTransport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
+func newTransport(p credential.PlaneConfig, via proxy.Setting) (*http.Transport, error) {
 	var roots *x509.CertPool // nil means the system's roots
 	if p.RootsPEM != wire.SystemRoots {
 		roots = x509.NewCertPool()
@@ -111,7 +111,7 @@ func newTransport(p credential.Plane, via proxy.Setting) (*http.Transport, error
 }
 
 // NewWithTransport is like New, but sends its requests through tr and ignores p's trust roots.
-func NewWithTransport(tr http.RoundTripper, p credential.Plane, gate *wire.CredentialGate) *Client {
+func NewWithTransport(tr http.RoundTripper, p credential.PlaneConfig, gate *wire.CredentialGate) *Client {
 	c := &Client{baseURL: strings.TrimRight(p.URL, "/"), http: &http.Client{
 		Transport:     tr,
 		Timeout:       totalTimeout,
@@ -123,10 +123,10 @@ func NewWithTransport(tr http.RoundTripper, p credential.Plane, gate *wire.Crede
 	return c
 }
 
-// deadlineConn sets a deadline for every write. net/http sets the other deadlines.
-type deadlineConn struct{ net.Conn }
+// writeDeadlineConn sets a deadline for every write. net/http sets the other deadlines.
+type writeDeadlineConn struct{ net.Conn }
 
-func (c deadlineConn) Write(b []byte) (int, error) {
+func (c writeDeadlineConn) Write(b []byte) (int, error) {
 	c.SetWriteDeadline(time.Now().Add(writeTimeout))
 	return c.Conn.Write(b)
 }
@@ -142,7 +142,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 		}
 		return nil, err
 	}
-	return deadlineConn{c}, nil
+	return writeDeadlineConn{c}, nil
 }
 
 // Close closes idle connections.
@@ -156,16 +156,16 @@ type Refusal struct {
 	// Code is wire.CodeUnauthorized, CodeBehind, CodeRevoked or CodeBusy. If it is
 	// empty, the request failed for a reason that says nothing about the
 	// credential.
-	Code       string
-	Status     int
-	Machine    string // the ID of the deleted machine, if Code is CodeRevoked
-	RetryAfter time.Duration
-	Message    string
-	// WantVersions is set if the requested version of a material is not available. It maps each kind of material to the
+	Code             string
+	HTTPStatus       int
+	RevokedMachineID string // the ID of the deleted machine, if Code is CodeRevoked
+	RetryAfter       time.Duration
+	Message          string
+	// CurrentMaterialVersions is set if the requested version of a material is not available. It maps each kind of material to the
 	// version that the plane currently distributes.
-	WantVersions map[string]int64
-	notFound     bool // the requested material version or order does not exist on the plane
-	badRequest   bool // the plane cannot read the request
+	CurrentMaterialVersions map[string]int64
+	notFound                bool // the requested material version or order does not exist on the plane
+	badRequest              bool // the plane cannot read the request
 }
 
 func (r *Refusal) Error() string {
@@ -175,8 +175,8 @@ func (r *Refusal) Error() string {
 	return r.Message
 }
 
-// Behind reports whether the credential was replaced by a newer one.
-func (r *Refusal) Behind() bool { return r.Code == wire.CodeBehind }
+// IsCredentialBehind reports whether the credential was replaced by a newer one.
+func (r *Refusal) IsCredentialBehind() bool { return r.Code == wire.CodeBehind }
 
 // CheckIn sends one check-in.
 func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
@@ -184,17 +184,17 @@ func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark w
 	if err != nil {
 		return nil, err
 	}
-	if err := validateAnswer(&answer, cred.Machine); err != nil {
+	if err := validateAndSanitize(&answer, cred.MachineID); err != nil {
 		return nil, err
 	}
 	return &answer, nil
 }
 
-// validateAnswer validates the plane's response to a check-in. It returns an error if the response is for another
+// validateAndSanitize validates the plane's response to a check-in. It returns an error if the response is for another
 // machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
-func validateAnswer(a *wire.CheckAnswer, machine string) error {
+func validateAndSanitize(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
-		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
+		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
 	}
 
 	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestFloorS} {
@@ -220,9 +220,9 @@ func validateAnswer(a *wire.CheckAnswer, machine string) error {
 	return nil
 }
 
-// Rotate sends the plane the digest of the machine's next secret. It authenticates with cred, the
+// RegisterNextSecret sends the plane the digest of the machine's next secret. It authenticates with cred, the
 // current credential.
-func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wire.RotateRequest) error {
+func (c *Client) RegisterNextSecret(ctx context.Context, cred credential.Credential, req wire.RotateRequest) error {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return err
@@ -232,8 +232,8 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 	if err := c.post(ctx, wire.PathRotate, cred, "", body, &answer); err != nil {
 		return err
 	}
-	if answer.Machine != cred.Machine || answer.Generation != req.Generation {
-		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine or another credential generation"}
+	if answer.Machine != cred.MachineID || answer.Generation != req.Generation {
+		return &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine or another credential generation"}
 	}
 	if req.Join != nil && !answer.Joined {
 		return ErrNotJoined
@@ -245,26 +245,26 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 // ErrNotJoined means that the plane has ignored RotateRequest.Join.
 var ErrNotJoined = errors.New("the plane has no record of this machine's admission")
 
-// Material fetches one version of the gate token or of a signed statement. If the plane currently distributes
+// FetchMaterial fetches one version of the gate token or of a signed statement. If the plane currently distributes
 // another version, m is nil and `want` is that version.
-func (c *Client) Material(ctx context.Context, cred credential.Credential, kind string, version int64) (m *wire.Material, want int64, err error) {
+func (c *Client) FetchMaterial(ctx context.Context, cred credential.Credential, kind string, version int64) (m *wire.Material, want int64, err error) {
 	m = &wire.Material{}
 	err = c.do(ctx, http.MethodGet, wire.PathMaterial+"/"+kind+"/"+strconv.FormatInt(version, 10), cred, "", nil, m)
 	var r *Refusal
 	switch {
 	case errors.As(err, &r) && r.notFound:
-		return nil, r.WantVersions[kind], nil
+		return nil, r.CurrentMaterialVersions[kind], nil
 	case err != nil:
 		return nil, 0, err
 	case m.Kind != kind || m.Version != version:
-		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the response does not contain the requested shared settings"}
+		return nil, 0, &Refusal{HTTPStatus: http.StatusOK, Message: "the response does not contain the requested shared settings"}
 	}
 
 	return m, 0, nil
 }
 
-// Certify requests a client certificate. It authenticates with the bearer token in cred.
-func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
+// RequestCertificate requests a client certificate. It authenticates with the bearer token in cred.
+func (c *Client) RequestCertificate(ctx context.Context, cred credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return nil, err
@@ -274,11 +274,11 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	if err := c.post(ctx, wire.PathCertificate, cred, "", body, &answer); err != nil {
 		return nil, err
 	}
-	if answer.Machine != cred.Machine {
-		return nil, &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
+	if answer.Machine != cred.MachineID {
+		return nil, &Refusal{HTTPStatus: http.StatusOK, Message: "the response is for another machine"}
 	}
 
-	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in validateAnswer
+	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in validateAndSanitize
 		answer.SwitchRequestedAt = time.Time{}
 	}
 
@@ -297,14 +297,14 @@ func (c *Client) RequestReadmission(ctx context.Context, cred credential.Credent
 	return answer.PlaneTime, err
 }
 
-// Reach tests the connection with a request that changes nothing.
-func (c *Client) Reach(ctx context.Context) error {
+// CheckConnection tests the connection with a request that changes nothing.
+func (c *Client) CheckConnection(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.baseURL+wire.PathHealthz, nil)
 	if err != nil {
 		return err
 	}
 
-	c.Receipts.AddToRequest(req.Header)
+	c.RollbackReceipts.AddToRequest(req.Header)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.explainError(err)
@@ -331,7 +331,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")
-	c.Receipts.AddToRequest(req.Header)
+	c.RollbackReceipts.AddToRequest(req.Header)
 	if mark != "" {
 		req.Header.Set(wire.HeaderCheckIn, mark)
 	}
@@ -363,7 +363,7 @@ func (c *Client) newRequest(ctx context.Context, method, path string, cred crede
 	// Over a connection with a client certificate, the bearer token is sent only to
 	// request another certificate.
 	if !c.usesMutualTLS || path == wire.PathCertificate {
-		req.Header.Set("Authorization", "Bearer "+cred.Machine+"."+cred.Secret.Reveal())
+		req.Header.Set("Authorization", "Bearer "+cred.MachineID+"."+cred.Secret.Reveal())
 	}
 	if c.gateToken != "" {
 		req.Header.Set(wire.HeaderGate, c.gateToken)
@@ -403,11 +403,11 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 
 	if len(b) > limit {
 		c.Close()
-		return response{}, &Refusal{Status: resp.StatusCode, Message: "the response is too long"}
+		return response{}, &Refusal{HTTPStatus: resp.StatusCode, Message: "the response is too long"}
 	}
 
 	c.shortForm.isConnOpen.Store(!resp.Close)
-	c.Receipts.UpdateFromResponse(resp.Header)
+	c.RollbackReceipts.UpdateFromResponse(resp.Header)
 	return response{resp.StatusCode, resp.Header, b}, nil
 }
 
@@ -417,7 +417,7 @@ func (r response) decode(into any) error {
 		return parseRefusal(r.status, r.header, r.body)
 	}
 	if err := json.Unmarshal(r.body, into); err != nil {
-		return &Refusal{Status: r.status, Message: "the response is not from the plane: it is not the expected JSON"}
+		return &Refusal{HTTPStatus: r.status, Message: "the response is not from the plane: it is not the expected JSON"}
 	}
 	return nil
 }
@@ -425,7 +425,7 @@ func (r response) decode(into any) error {
 // parseRefusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP
 // status matches that code.
 func parseRefusal(status int, header http.Header, body []byte) *Refusal {
-	r := &Refusal{Status: status, Message: "the plane responded with status " + strconv.Itoa(status)}
+	r := &Refusal{HTTPStatus: status, Message: "the plane responded with status " + strconv.Itoa(status)}
 	r.RetryAfter = retryafter.Of(header, maxRetryAfter)
 	var doc wire.Error
 	if json.Unmarshal(body, &doc) != nil || doc.Error.Code == "" {
@@ -439,11 +439,11 @@ func parseRefusal(status int, header http.Header, body []byte) *Refusal {
 	agreed := map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410}
 	switch code := doc.Error.Code; {
 	case code == wire.CodeNotFound && status == http.StatusNotFound:
-		r.notFound, r.WantVersions = true, doc.Error.WantMaterial
+		r.notFound, r.CurrentMaterialVersions = true, doc.Error.WantMaterial
 	case code == wire.CodeBadRequest && status == http.StatusBadRequest:
 		r.badRequest = true
 	case agreed[code] == status:
-		r.Code, r.Machine = code, doc.Error.Machine
+		r.Code, r.RevokedMachineID = code, doc.Error.Machine
 	case status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests:
 		r.Code = wire.CodeBusy
 	}
@@ -512,7 +512,7 @@ func (c *Client) explainError(err error) error {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &expired) && expired.Reason == x509.Expired:
-		if off := c.clockError(err, time.Now()); off != nil {
+		if off := c.diagnoseClockSkew(err, time.Now()); off != nil {
 			return off
 		}
 		return wrongCertificateError("was not issued by the plane's CA, and has expired or is not valid yet", err)

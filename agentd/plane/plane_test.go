@@ -25,7 +25,7 @@ import (
 
 func connect(t *testing.T, p *fakeplane.Plane) *Client {
 	t.Helper()
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func connect(t *testing.T, p *fakeplane.Plane) *Client {
 }
 
 func cred(doc wire.Credential) credential.Credential {
-	return credential.Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
+	return credential.Credential{MachineID: doc.Machine, Generation: doc.Generation, Secret: secret.FromString(doc.Secret)}
 }
 
 var mark = wire.CheckHeader{Instance: "x", Seq: 1, Clock: time.Unix(0, 0)}
@@ -46,7 +46,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	}
 
 	other, _ := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
 
-	c, err = New(credential.Plane{URL: strings.Replace(plain.URL, "http:", "https:", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
+	c, err = New(credential.PlaneConfig{URL: strings.Replace(plain.URL, "http:", "https:", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 	defer l.Close() // the test never accepts the connection, so the handshake hangs
 
 	_, doc := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestNetworkErrorsNameThePlane(t *testing.T) {
 	}
 
 	_, doc := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: "https://" + addr, RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: "https://" + addr, RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestRequestContainsGateToken(t *testing.T) {
 	p, doc := fakeplane.Start(t)
 	got := ""
 	p.Answer = func(_ http.ResponseWriter, r *http.Request) bool { got = r.Header.Get(wire.HeaderGate); return false }
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: "fg_x"}, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: "fg_x"}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +192,7 @@ func TestRedirectIsNotFollowed(t *testing.T) { // R26
 		return true
 	}
 
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots + elsewhere.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: p.Roots + elsewhere.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func TestProxyGetsNoSecret(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -282,12 +282,12 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		p, doc := fakeplane.StartAt(t, v.ahead)
 		_, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 		var off *ClockError
-		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.MinOffset < 0) != (v.ahead > 0) {
+		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.MinSkew < 0) != (v.ahead > 0) {
 			t.Errorf("%s: certificate outside its validity: got %v, want a clock error with the right direction", name, err)
 		}
 
 		other, _ := fakeplane.Start(t)
-		c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
+		c, err := New(credential.PlaneConfig{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -296,7 +296,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 			t.Errorf("%s, of another root: %v", name, err)
 		}
 
-		c, err = New(credential.Plane{URL: strings.Replace(p.URL, "127.0.0.1", "localhost", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
+		c, err = New(credential.PlaneConfig{URL: strings.Replace(p.URL, "127.0.0.1", "localhost", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -315,7 +315,7 @@ func TestInspectedConnectionNamesIssuer(t *testing.T) {
 	inspector := httptest.NewTLSServer(http.NotFoundHandler())
 	defer inspector.Close()
 
-	c, err := New(credential.Plane{URL: inspector.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
+	c, err := New(credential.PlaneConfig{URL: inspector.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,12 +29,12 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 	defer server.Close()
 
 	file := filepath.Join(t.TempDir(), "receipt")
-	client := NewWithTransport(new(http.Transport), credential.Plane{URL: server.URL}, nil)
-	client.Receipts = receipt.Open(file)
+	client := NewWithTransport(new(http.Transport), credential.PlaneConfig{URL: server.URL}, nil)
+	client.RollbackReceipts = receipt.Open(file)
 
 	check := func(when string, want ...string) {
 		t.Helper()
-		if _, err := client.CheckIn(t.Context(), credential.Credential{Machine: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
+		if _, err := client.CheckIn(t.Context(), credential.Credential{MachineID: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
 			t.Fatal(err)
 		}
 
@@ -46,7 +46,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 		if !slices.Equal(got, want) {
 			t.Errorf("%s, the requests present %q, want %q", when, got, want)
 		}
-		client.Receipts.SaveIfDue()
+		client.RollbackReceipts.SaveIfDue()
 	}
 
 	check("at first", wire.NoReceipt)

@@ -24,12 +24,12 @@ func (p *cannedPlane) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (p *cannedPlane) client() *Client {
-	return NewWithTransport(p, credential.Plane{URL: "https://plane.example"}, nil)
+	return NewWithTransport(p, credential.PlaneConfig{URL: "https://plane.example"}, nil)
 }
 
 func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
 	const valid = `{"machine": "m_1", "generation": 2, "joined": true, "kind": "gate", "version": 3}`
-	own := credential.Credential{Machine: "m_1"}
+	own := credential.Credential{MachineID: "m_1"}
 	for _, c := range []struct{ from, to, refused string }{
 		{"", "", ""},
 		{"m_1", "m_2", "check certify rotate"},
@@ -41,9 +41,9 @@ func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
 		client := (&cannedPlane{status: http.StatusOK, body: strings.Replace(valid, c.from, c.to, 1)}).client()
 		errs := map[string]error{}
 		_, errs["check"] = client.CheckIn(t.Context(), own, mark, []byte("{}"))
-		_, errs["certify"] = client.Certify(t.Context(), own, wire.CertificateRequest{})
-		_, _, errs["material"] = client.Material(t.Context(), own, "gate", 3)
-		errs["rotate"] = client.Rotate(t.Context(), own, wire.RotateRequest{Generation: 2, Join: new(wire.Joining)})
+		_, errs["certify"] = client.RequestCertificate(t.Context(), own, wire.CertificateRequest{})
+		_, _, errs["material"] = client.FetchMaterial(t.Context(), own, "gate", 3)
+		errs["rotate"] = client.RegisterNextSecret(t.Context(), own, wire.RotateRequest{Generation: 2, Join: new(wire.Joining)})
 		for call, err := range errs {
 			if (err != nil) != strings.Contains(c.refused, call) {
 				t.Errorf("%s with %q instead of %q: got %v", call, c.to, c.from, err)
@@ -70,7 +70,7 @@ func TestCheckInWithCertificateOmitsBearerToken(t *testing.T) { // R27
 		p := &cannedPlane{status: http.StatusOK, body: `{"machine": "m_1"}`}
 		client := p.client()
 		client.usesMutualTLS = mutual
-		_, err := client.CheckIn(t.Context(), credential.Credential{Machine: "m_1"}, mark, []byte("{}"))
+		_, err := client.CheckIn(t.Context(), credential.Credential{MachineID: "m_1"}, mark, []byte("{}"))
 		if err != nil || (p.bearer == "") != mutual {
 			t.Errorf("mutual %t: sent %q, error %v", mutual, p.bearer, err)
 		}

@@ -24,34 +24,34 @@ var errSendFull = errors.New("the plane requested a full check-in")
 type shortForm struct {
 	isConnOpen atomic.Bool // the last response left its connection open
 
-	mu            sync.Mutex
-	isOffered     bool             // the last check-in was accepted, by a plane that knows the short form
-	bodyDigest    wire.ShortDigest // of that check-in
-	fullRemaining int              // how many more check-ins are sent in full
+	mu                 sync.Mutex
+	planeSupportsShort bool             // the last check-in was accepted, by a plane that knows the short form
+	lastBodyDigest     wire.ShortDigest // of that check-in
+	fullCheckInsLeft   int              // how many more check-ins are sent in full
 }
 
 // shouldUse reports whether to try the short form for a check-in with this body.
 func (s *shortForm) shouldUse(body wire.ShortDigest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.fullRemaining > 0 {
-		s.fullRemaining--
+	if s.fullCheckInsLeft > 0 {
+		s.fullCheckInsLeft--
 		return false
 	}
-	return s.isOffered && s.bodyDigest == body
+	return s.planeSupportsShort && s.lastBodyDigest == body
 }
 
-func (s *shortForm) recordFailure() {
+func (s *shortForm) suspendAfterFailure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fullRemaining = fullCheckInsAfterFailure
+	s.fullCheckInsLeft = fullCheckInsAfterFailure
 }
 
 // recordOutcome records the outcome of a check-in in either form.
 func (s *shortForm) recordOutcome(body wire.ShortDigest, offered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.bodyDigest, s.isOffered = body, offered
+	s.lastBodyDigest, s.planeSupportsShort = body, offered
 }
 
 // sendCheckIn sends a check-in in the short form if it can. It sends the full check-in at once if the short one gets an
@@ -66,7 +66,7 @@ func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, ma
 			return answer, nil
 		}
 		if !errors.Is(err, errSendFull) {
-			c.shortForm.recordFailure()
+			c.shortForm.suspendAfterFailure()
 			var refused *Refusal
 			if !errors.As(err, &refused) || refused.Code != "" {
 				return answer, err
@@ -91,24 +91,24 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 	req.Header.Set("User-Agent", "") // net/http then sends none
 	expectsOpen := c.shortForm.isConnOpen.Load()
 	if !expectsOpen {
-		c.Receipts.AddToRequest(req.Header)
+		c.RollbackReceipts.AddToRequest(req.Header)
 	}
 
 	got, err := c.exchange(c.http, req, wire.MaxAnswerBytes)
 	if err != nil {
 		return answer, err
 	}
-	if expectsOpen && reconnected.Load() && c.Receipts != nil {
-		c.Reach(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check-in counts either way
+	if expectsOpen && reconnected.Load() && c.RollbackReceipts != nil {
+		c.CheckConnection(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check-in counts either way
 	}
 
 	switch got.status {
 	case http.StatusResetContent:
 		return answer, errSendFull
 	case http.StatusNoContent:
-		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheckIn), cred.Machine)
+		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheckIn), cred.MachineID)
 		if err != nil {
-			return answer, &Refusal{Status: got.status, Message: err.Error()}
+			return answer, &Refusal{HTTPStatus: got.status, Message: err.Error()}
 		}
 		return answer, nil
 	}

@@ -60,9 +60,9 @@ func TestShortCheckInFallsBackToFullOne(t *testing.T) { // R45
 		"refused credential":     {formPlane{offers: true, status: 401, body: `{"error":{"code":"unauthorized"}}`}, "aaa", "F s! F"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			client := NewWithTransport(&c.plane, credential.Plane{URL: "https://plane.example"}, nil)
+			client := NewWithTransport(&c.plane, credential.PlaneConfig{URL: "https://plane.example"}, nil)
 			for _, body := range []byte(c.bodies) {
-				if _, err := client.CheckIn(t.Context(), credential.Credential{Machine: "m_abcd"}, mark, []byte{body}); err != nil {
+				if _, err := client.CheckIn(t.Context(), credential.Credential{MachineID: "m_abcd"}, mark, []byte{body}); err != nil {
 					c.plane.forms += "!"
 				}
 				c.plane.forms += " "

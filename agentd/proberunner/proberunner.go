@@ -36,14 +36,14 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// maxFile is the size limit for a document in the data directory, in bytes.
-const maxFile = 64 << 10
+// maxDocumentBytes is the size limit for a document in the data directory, in bytes.
+const maxDocumentBytes = 64 << 10
 
 // options are the command-line flags.
 type options struct {
 	dataDir      string
 	json         bool
-	deadline     time.Duration
+	totalTimeout time.Duration
 	probeTimeout time.Duration
 }
 
@@ -59,7 +59,7 @@ func Main(args []string, version string, builtIn BuiltInProbes, stdout, stderr i
 	f.SetOutput(stderr)
 	f.StringVar(&o.dataDir, "data", "", "absolute path of the agent's data `directory`")
 	f.BoolVar(&o.json, "json", false, "print the fleet.findings/v1 document")
-	f.DurationVar(&o.deadline, "timeout", 45*time.Second, "time limit for all probes together")
+	f.DurationVar(&o.totalTimeout, "timeout", 45*time.Second, "time limit for all probes together")
 	f.DurationVar(&o.probeTimeout, "probe-timeout", 15*time.Second, "time limit for one probe")
 
 	show := f.Bool("version", false, "print the version")
@@ -72,7 +72,7 @@ func Main(args []string, version string, builtIn BuiltInProbes, stdout, stderr i
 		return 0
 	}
 
-	if f.NArg() > 0 || !filepath.IsAbs(o.dataDir) || o.deadline <= 0 || o.probeTimeout <= 0 {
+	if f.NArg() > 0 || !filepath.IsAbs(o.dataDir) || o.totalTimeout <= 0 || o.probeTimeout <= 0 {
 		fmt.Fprintln(stderr, "agentd-probes: usage: agentd-probes --data DIR [--json] [--timeout D] [--probe-timeout D]")
 		return 2
 	}
@@ -89,7 +89,7 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	ctx, cancel := context.WithTimeout(ctx, o.deadline)
+	ctx, cancel := context.WithTimeout(ctx, o.totalTimeout)
 	defer cancel()
 
 	exe, err := os.Executable()
@@ -124,9 +124,9 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 	return json.NewEncoder(stdout).Encode(doc)
 }
 
-// legacyNeeds supplies default values for old service records, which lack the Needs field. New service managers
+// legacyServiceNeeds supplies default values for old service records, which lack the Needs field. New service managers
 // do not have to be added here.
-var legacyNeeds = map[string][]string{
+var legacyServiceNeeds = map[string][]string{
 	"systemd": {sdk.NeedLinger},
 	"launchd": {sdk.NeedFirstLogin},
 	"plain":   {sdk.NeedBackground, sdk.NeedCrontab},
@@ -149,7 +149,7 @@ func gatherFacts(data string) (sdk.Facts, string, error) {
 
 	f.Scope, f.ServiceManager, f.ServiceNeeds = sdk.Scope(service.Scope), service.Manager, service.Needs
 	if f.ServiceNeeds == nil {
-		f.ServiceNeeds = legacyNeeds[service.Manager]
+		f.ServiceNeeds = legacyServiceNeeds[service.Manager]
 	}
 	if service.Account != "" {
 		f.User = service.Account
@@ -189,7 +189,7 @@ func readDocument(path, want string, schema *string, v any) error {
 	}
 	defer file.Close()
 
-	if err := json.NewDecoder(io.LimitReader(file, maxFile)).Decode(v); err != nil {
+	if err := json.NewDecoder(io.LimitReader(file, maxDocumentBytes)).Decode(v); err != nil {
 		return fmt.Errorf("cannot read %s: %w", path, err)
 	}
 	if *schema != want {

@@ -32,34 +32,34 @@ type Watcher struct {
 	CurrentSetting func() (_ proxy.Setting, usesProxy bool)
 	// ReachPlane opens a new connection to the plane. It must have its own deadline.
 	ReachPlane func(context.Context, proxy.Setting) error
-	// OnRejectionChange is called when the result of IsRejected changes, and OnAdopted when the next setting has become the stored one.
-	OnRejectionChange, OnAdopted func()
-	Log                          hclog.Logger
+	// OnRejectionChange is called when the result of AreCredentialsRejected changes, and OnNextAdopted when the next setting has become the stored one.
+	OnRejectionChange, OnNextAdopted func()
+	Log                              hclog.Logger
 
-	failed, reset         chan struct{}
-	isSuspected, rejected atomic.Bool
+	failureReported, retestRequested    chan struct{}
+	proxySuspected, credentialsRejected atomic.Bool
 }
 
 // Init must be called before any other method.
 func (w *Watcher) Init() {
-	w.failed = make(chan struct{}, 1)
-	w.reset = make(chan struct{}, 1)
+	w.failureReported = make(chan struct{}, 1)
+	w.retestRequested = make(chan struct{}, 1)
 }
 
-// IsRejected reports whether the proxy rejected its credentials in the last test.
-func (w *Watcher) IsRejected() bool { return w.rejected.Load() }
+// AreCredentialsRejected reports whether the proxy rejected its credentials in the last test.
+func (w *Watcher) AreCredentialsRejected() bool { return w.credentialsRejected.Load() }
 
 // ReportFailure reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
-func (w *Watcher) ReportFailure() { trySignal(w.failed) }
+func (w *Watcher) ReportFailure() { trySignal(w.failureReported) }
 
-// ReportSuspicion is like ReportFailure, but also leads to a test without a next setting.
-func (w *Watcher) ReportSuspicion() {
-	w.isSuspected.Store(true)
-	trySignal(w.failed)
+// ReportSuspectProxy is like ReportFailure, but also leads to a test without a next setting.
+func (w *Watcher) ReportSuspectProxy() {
+	w.proxySuspected.Store(true)
+	trySignal(w.failureReported)
 }
 
-// Reset is like ReportFailure, and skips the current delay. Call it when either setting may have changed.
-func (w *Watcher) Reset() { trySignal(w.reset) }
+// RetestNow is like ReportFailure, and skips the current delay. Call it when either setting may have changed.
+func (w *Watcher) RetestNow() { trySignal(w.retestRequested) }
 
 func trySignal(c chan struct{}) {
 	select {
@@ -74,12 +74,12 @@ func (w *Watcher) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.failed:
-		case <-w.reset:
+		case <-w.failureReported:
+		case <-w.retestRequested:
 		}
 
 		for delay, again := minTestDelay, true; again; delay = min(2*delay, maxTestDelay) {
-			if again = w.testSettings(ctx); !again {
+			if again = w.testAndFailOver(ctx); !again {
 				delay = minTestDelay // a failure that is not the proxy's fault must not cause a stream of tests
 			}
 
@@ -87,42 +87,42 @@ func (w *Watcher) Run(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			case <-time.After(delay):
-			case <-w.reset:
+			case <-w.retestRequested:
 				again = true
 			}
 		}
 	}
 }
 
-// testSettings reports whether another test is needed.
-func (w *Watcher) testSettings(ctx context.Context) (again bool) {
+// testAndFailOver reports whether another test is needed.
+func (w *Watcher) testAndFailOver(ctx context.Context) (again bool) {
 	next, err := proxy.LoadNext(w.DataDir)
 	if err != nil {
 		w.Log.Warn("the next proxy setting is ignored", "error", err)
 	}
 
 	current, usesProxy := w.CurrentSetting()
-	isSuspect := w.isSuspected.Swap(false) && usesProxy
-	if next == nil && !isSuspect && !w.IsRejected() {
+	isSuspect := w.proxySuspected.Swap(false) && usesProxy
+	if next == nil && !isSuspect && !w.AreCredentialsRejected() {
 		return false
 	}
 
 	err = w.ReachPlane(ctx, current)
 	isBroken := proxy.IsUnusable(err) || (err != nil && !usesProxy)
-	if isBroken && next != nil && w.adoptNext(ctx, *next) {
+	if isBroken && next != nil && w.adoptNextIfReachable(ctx, *next) {
 		err = nil
 		isBroken = false
 	}
 
-	rejected := proxy.RejectsCredentials(err) || (w.IsRejected() && proxy.IsUnusable(err)) // a timeout proves nothing
-	if w.rejected.Swap(rejected) != rejected {
+	rejected := proxy.RejectsCredentials(err) || (w.AreCredentialsRejected() && proxy.IsUnusable(err)) // a timeout proves nothing
+	if w.credentialsRejected.Swap(rejected) != rejected {
 		w.OnRejectionChange()
 	}
 
 	return rejected || (isBroken && next != nil)
 }
 
-func (w *Watcher) adoptNext(ctx context.Context, next proxy.Setting) bool {
+func (w *Watcher) adoptNextIfReachable(ctx context.Context, next proxy.Setting) bool {
 	err := w.ReachPlane(ctx, next)
 	if err == nil {
 		err = next.AdoptNext(w.DataDir)
@@ -133,6 +133,6 @@ func (w *Watcher) adoptNext(ctx context.Context, next proxy.Setting) bool {
 	}
 
 	w.Log.Info("switched to the next proxy setting")
-	w.OnAdopted()
+	w.OnNextAdopted()
 	return true
 }

@@ -54,7 +54,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var got outcome
-				w := &Watcher{DataDir: t.TempDir(), Log: hclog.NewNullLogger(), OnRejectionChange: func() {}, OnAdopted: func() { got.adopted = true }}
+				w := &Watcher{DataDir: t.TempDir(), Log: hclog.NewNullLogger(), OnRejectionChange: func() {}, OnNextAdopted: func() { got.adopted = true }}
 				w.CurrentSetting = func() (proxy.Setting, bool) { return proxy.Setting{}, !c.direct }
 				w.ReachPlane = func(_ context.Context, s proxy.Setting) error {
 					if s.IsExplicit {
@@ -73,14 +73,14 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				}
 				w.ReportFailure()
 				if c.suspect {
-					w.ReportSuspicion()
+					w.ReportSuspectProxy()
 				}
 
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				w.Run(ctx)
 
-				got.rejected = w.IsRejected()
+				got.rejected = w.AreCredentialsRejected()
 				if stored, _ := proxy.Load(w.DataDir); got != c.want || (stored != nil) != c.want.adopted {
 					t.Errorf("got %+v and the stored setting %v, want %+v", got, stored, c.want)
 				}

@@ -19,10 +19,10 @@ const (
 
 // probeFailures describes the probes that failed in the last run.
 type probeFailures struct {
-	errorByProbe       map[string]string // by the name of the probe
-	lacksEarlierResult bool              // one of them has no earlier result
-	consecutiveRuns    int               // how many runs in a row have had a failure
-	userRequested      bool              // a user requested the last run
+	errorByProbe          map[string]string // by the name of the probe
+	lacksEarlierResult    bool              // one of them has no earlier result
+	consecutiveFailedRuns int               // how many runs in a row have had a failure
+	userRequestedRun      bool              // a user requested the last run
 }
 
 // recordRun records the failures of a run, and logs those that are new.
@@ -38,9 +38,9 @@ func (f *probeFailures) recordRun(log hclog.Logger, errors map[string]string, un
 	}
 
 	f.errorByProbe, f.lacksEarlierResult = errors, unknown
-	f.consecutiveRuns++
+	f.consecutiveFailedRuns++
 	if len(errors) == 0 {
-		f.consecutiveRuns = 0
+		f.consecutiveFailedRuns = 0
 	}
 }
 
@@ -50,7 +50,7 @@ func (f *probeFailures) recordRun(log hclog.Logger, errors map[string]string, un
 func (f *probeFailures) blockers() []wire.Blocker {
 	severity := wire.SeverityBlock
 	if !f.lacksEarlierResult {
-		if f.consecutiveRuns == 0 || f.consecutiveRuns == 1 && !f.userRequested {
+		if f.consecutiveFailedRuns == 0 || f.consecutiveFailedRuns == 1 && !f.userRequestedRun {
 			return nil
 		}
 		severity = wire.SeverityWarn

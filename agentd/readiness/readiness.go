@@ -52,51 +52,51 @@ const (
 
 // Keeper holds the current blockers.
 type Keeper struct {
-	Program string // the path of agentd-probes
-	DataDir string
-	Env     []string
-	// OwnBlockers returns the blockers that agentd itself detects. It may access the disk.
-	OwnBlockers func() []wire.Blocker
+	ProbesProgram string // the path of agentd-probes
+	DataDir       string
+	Env           []string
+	// DetectAgentBlockers returns the blockers that agentd itself detects. It may access the disk.
+	DetectAgentBlockers func() []wire.Blocker
 	// WriteFacts writes the probes' input file. It is called before each probe run.
 	WriteFacts func()
 	// OnBlockerChange is called when a blocker appears, disappears or changes its severity.
 	OnBlockerChange func()
 	Log             hclog.Logger
 
-	runNowRequests   chan chan struct{}
-	runRequested     chan struct{}
-	ownMu            sync.Mutex
-	numbersUpdatedAt time.Time                 // when byProbe was last replaced; used only by Run's goroutine
-	userRequested    bool                      // a caller of ProbeNow waits for this run; likewise
-	lastLoggedOutput string                    // the last output that logOutput logged, without its numbers; likewise
-	storedBlockers   map[string][]wire.Blocker // the content of storedFile; likewise
+	runNowRequests       chan chan struct{}
+	runRequested         chan struct{}
+	agentBlockersMu      sync.Mutex
+	findingsReplacedAt   time.Time                 // when blockersByProbe was last replaced; used only by Run's goroutine
+	userRequestedRun     bool                      // a caller of ProbeNow waits for this run; likewise
+	lastLoggedOutput     string                    // the last output that logOutputIfNew logged, without its numbers; likewise
+	storedVendorBlockers map[string][]wire.Blocker // the content of storedFile; likewise
 
-	mu          sync.Mutex
-	hasProbed   bool // the probes have run at least once, with or without success
-	hasNotified bool // OnBlockerChange has been called since the probes first ran
-	byProbe     map[string][]wire.Blocker
-	ownBlockers []wire.Blocker
-	ownCodes    []string // every blocker code that OwnBlockers has returned; used only until the probes have run
-	failures    probeFailures
-	blockers    []wire.Blocker
+	mu                    sync.Mutex
+	hasProbed             bool // the probes have run at least once, with or without success
+	notifiedSinceFirstRun bool // OnBlockerChange has been called since the probes first ran
+	blockersByProbe       map[string][]wire.Blocker
+	agentBlockers         []wire.Blocker
+	agentBlockerCodes     []string // every blocker code that DetectAgentBlockers has returned; used only until the probes have run
+	failures              probeFailures
+	mergedBlockers        []wire.Blocker
 }
 
 // Init must be called before any other method.
 func (k *Keeper) Init() {
 	k.runNowRequests, k.runRequested = make(chan chan struct{}), make(chan struct{}, 1)
-	k.byProbe = map[string][]wire.Blocker{}
-	k.storedBlockers = readStoredBlockers(k.DataDir)
+	k.blockersByProbe = map[string][]wire.Blocker{}
+	k.storedVendorBlockers = readStoredBlockers(k.DataDir)
 }
 
 // Run runs the probes at once, then regularly and on request, until the context
 // ends.
-func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
+func (k *Keeper) Run(ctx context.Context) { k.probeLoop(ctx, k.probe) }
 
-func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
+func (k *Keeper) probeLoop(ctx context.Context, probe func(context.Context)) {
 	retries := backoff.Delays{First: firstRetryDelay, Limit: ProbeInterval}
 	var done chan struct{}
 	for {
-		k.userRequested = done != nil
+		k.userRequestedRun = done != nil
 		probe(ctx)
 		if ctx.Err() != nil {
 			return
@@ -124,7 +124,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			retries.Reset() // a requested run suggests that someone is fixing the problem, so retry soon
 		}
 
-		k.numbersUpdatedAt = time.Time{}
+		k.findingsReplacedAt = time.Time{}
 	}
 }
 
@@ -133,12 +133,12 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 func (k *Keeper) isBlockedByProbes() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, found := range k.byProbe {
+	for _, found := range k.blockersByProbe {
 		if slices.ContainsFunc(found, wire.Blocker.Blocks) {
 			return true
 		}
 	}
-	return !k.hasProbed || k.failures.consecutiveRuns > 0
+	return !k.hasProbed || k.failures.consecutiveFailedRuns > 0
 }
 
 // sameButForNumbers reports whether two blockers differ at most in the numbers in their Detail texts.
@@ -147,7 +147,7 @@ func sameButForNumbers(a, b wire.Blocker) bool {
 		slices.Equal(strings.FieldsFunc(a.Detail, unicode.IsDigit), strings.FieldsFunc(b.Detail, unicode.IsDigit))
 }
 
-func sameFindings(a, b map[string][]wire.Blocker) bool {
+func sameFindingsIgnoringNumbers(a, b map[string][]wire.Blocker) bool {
 	return maps.EqualFunc(a, b, func(x, y []wire.Blocker) bool { return slices.EqualFunc(x, y, sameButForNumbers) })
 }
 
@@ -183,16 +183,16 @@ func (k *Keeper) probe(ctx context.Context) {
 		return
 	}
 
-	k.refreshOwn()
+	k.refreshAgentBlockers()
 	k.mu.Lock()
 	failed := map[string]string{}
 
 	unknown := false // a probe has failed that has never returned a result
 	if err != nil {
 		failed[allProbes] = err.Error()
-		unknown = len(k.byProbe) == 0 || k.failures.lacksEarlierResult
+		unknown = len(k.blockersByProbe) == 0 || k.failures.lacksEarlierResult
 		if !k.hasProbed {
-			maps.Copy(k.byProbe, k.storedBlockers)
+			maps.Copy(k.blockersByProbe, k.storedVendorBlockers)
 		}
 	} else {
 		found := map[string][]wire.Blocker{}
@@ -203,69 +203,69 @@ func (k *Keeper) probe(ctx context.Context) {
 			}
 
 			failed[p.Name] = p.Error
-			if last, ok := k.byProbe[p.Name]; ok {
+			if last, ok := k.blockersByProbe[p.Name]; ok {
 				found[p.Name] = last
-			} else if last, ok := k.storedBlockers[p.Name]; ok && !k.hasProbed {
+			} else if last, ok := k.storedVendorBlockers[p.Name]; ok && !k.hasProbed {
 				found[p.Name] = last
 			} else {
 				unknown = true
 			}
 		}
 
-		if time.Since(k.numbersUpdatedAt) >= numbersUpdateInterval || !sameFindings(found, k.byProbe) {
-			k.byProbe, k.numbersUpdatedAt = found, time.Now()
+		if time.Since(k.findingsReplacedAt) >= numbersUpdateInterval || !sameFindingsIgnoringNumbers(found, k.blockersByProbe) {
+			k.blockersByProbe, k.findingsReplacedAt = found, time.Now()
 		}
 	}
 
 	k.failures.recordRun(k.Log, failed, unknown)
-	k.failures.userRequested = k.userRequested
+	k.failures.userRequestedRun = k.userRequestedRun
 	k.hasProbed = true
-	holding := vendorBlockers(k.byProbe)
+	holding := vendorBlockers(k.blockersByProbe)
 	k.mu.Unlock()
 
-	k.mergeBlockers()
+	k.mergeAndNotify()
 	k.storeBlockers(holding)
 }
 
-// RecheckOwn updates the blockers that agentd itself detects. It does not run the
+// RecheckAgentBlockers updates the blockers that agentd itself detects. It does not run the
 // probes.
-func (k *Keeper) RecheckOwn() {
-	k.refreshOwn()
-	k.mergeBlockers()
+func (k *Keeper) RecheckAgentBlockers() {
+	k.refreshAgentBlockers()
+	k.mergeAndNotify()
 }
 
-// refreshOwn refreshes the blockers that agentd itself detects. It holds a lock while calling k.OwnBlockers, so that an
+// refreshAgentBlockers refreshes the blockers that agentd itself detects. It holds a lock while calling k.DetectAgentBlockers, so that an
 // older result never replaces a newer one.
-func (k *Keeper) refreshOwn() {
-	k.ownMu.Lock()
-	defer k.ownMu.Unlock()
-	own := k.OwnBlockers()
+func (k *Keeper) refreshAgentBlockers() {
+	k.agentBlockersMu.Lock()
+	defer k.agentBlockersMu.Unlock()
+	own := k.DetectAgentBlockers()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.ownBlockers = own
+	k.agentBlockers = own
 	for _, b := range own {
-		if !k.hasProbed && !slices.Contains(k.ownCodes, b.Code) {
-			k.ownCodes = append(k.ownCodes, b.Code)
+		if !k.hasProbed && !slices.Contains(k.agentBlockerCodes, b.Code) {
+			k.agentBlockerCodes = append(k.agentBlockerCodes, b.Code)
 		}
 	}
 }
 
-// mergeBlockers merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
+// mergeAndNotify merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
 // calls k.OnBlockerChange if the codes or severities have changed, and also after the first run of the probes.
-func (k *Keeper) mergeBlockers() {
+func (k *Keeper) mergeAndNotify() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
-	for _, b := range k.blockers {
+	for _, b := range k.mergedBlockers {
 		since[b.DedupKey()] = b.Since
 	}
 
 	now := &wire.Time{Time: time.Now()}
-	blockers := append([]wire.Blocker{}, k.ownBlockers...)
+	blockers := append([]wire.Blocker{}, k.agentBlockers...)
 	blockers = append(blockers, k.failures.blockers()...)
-	for _, found := range k.byProbe {
+	for _, found := range k.blockersByProbe {
 		for _, b := range found {
 			// If agentd and a probe report the same code, prefer agentd's blocker, which is more recent.
-			if !slices.ContainsFunc(k.ownBlockers, func(own wire.Blocker) bool { return own.Code == b.Code }) {
+			if !slices.ContainsFunc(k.agentBlockers, func(own wire.Blocker) bool { return own.Code == b.Code }) {
 				blockers = append(blockers, b)
 			}
 		}
@@ -278,15 +278,15 @@ func (k *Keeper) mergeBlockers() {
 	}
 
 	sort.SliceStable(blockers, func(i, j int) bool { return blockers[i].Code < blockers[j].Code })
-	same := len(blockers) == len(k.blockers)
+	same := len(blockers) == len(k.mergedBlockers)
 	for i := 0; same && i < len(blockers); i++ {
 		// The texts can contain numbers that change all the time, so they are not compared.
-		same = blockers[i].Code == k.blockers[i].Code && blockers[i].Severity == k.blockers[i].Severity
+		same = blockers[i].Code == k.mergedBlockers[i].Code && blockers[i].Severity == k.mergedBlockers[i].Severity
 	}
 
-	first := k.hasProbed && !k.hasNotified // going from "unknown" to "no blockers" is also a change
-	k.hasNotified = k.hasProbed
-	k.blockers = blockers
+	first := k.hasProbed && !k.notifiedSinceFirstRun // going from "unknown" to "no blockers" is also a change
+	k.notifiedSinceFirstRun = k.hasProbed
+	k.mergedBlockers = blockers
 	k.mu.Unlock()
 
 	if !same || first {
@@ -294,22 +294,22 @@ func (k *Keeper) mergeBlockers() {
 	}
 }
 
-// Snapshot returns the blockers to report in a check-in. Once the probes have run, r is complete and `own` is nil.
+// CheckInReport returns the blockers to report in a check-in. Once the probes have run, r is complete and `own` is nil.
 // Until then the report is partial: r has only the blockers that agentd itself detects (nil if there are none),
 // and `own` lists every blocker code that agentd has raised since it started. The plane then updates only the
 // listed codes. See wire.CheckBody.
-func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
+func (k *Keeper) CheckInReport() (r *wire.CheckReadiness, own []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	if !k.hasProbed {
-		own = slices.Clone(k.ownCodes)
-		if len(k.ownBlockers) == 0 {
+		own = slices.Clone(k.agentBlockerCodes)
+		if len(k.agentBlockers) == 0 {
 			return nil, own
 		}
 	}
 
-	r = &wire.CheckReadiness{Blockers: append([]wire.Blocker{}, k.blockers...)}
+	r = &wire.CheckReadiness{Blockers: append([]wire.Blocker{}, k.mergedBlockers...)}
 	for i := range r.Blockers {
 		r.Blockers[i].Since = nil // the plane keeps its own record of when a blocker appeared
 	}
@@ -321,19 +321,19 @@ func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
 func (k *Keeper) Blockers() ([]wire.Blocker, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return append([]wire.Blocker{}, k.blockers...), k.hasProbed
+	return append([]wire.Blocker{}, k.mergedBlockers...), k.hasProbed
 }
 
 // execProbes runs agentd-probes and parses its output.
 func (k *Keeper) execProbes(ctx context.Context) (*wire.Findings, error) {
-	if _, err := os.Stat(k.Program); err != nil {
+	if _, err := os.Stat(k.ProbesProgram); err != nil {
 		return nil, errors.New("agentd-probes is missing")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, probeRunTimeout)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, k.Program, "--data", k.DataDir, "--json")
+	cmd := exec.CommandContext(ctx, k.ProbesProgram, "--data", k.DataDir, "--json")
 	cmd.Env = k.Env
 	cmd.Dir = "/"
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
@@ -341,7 +341,7 @@ func (k *Keeper) execProbes(ctx context.Context) (*wire.Findings, error) {
 	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: maxProbeLog}
 	cmd.Stdout, cmd.Stderr = out, errOut
 	err := oom.RunUnprotected(cmd)
-	k.logOutput(errOut.Bytes())
+	k.logOutputIfNew(errOut.Bytes())
 
 	switch {
 	case ctx.Err() != nil:
@@ -358,9 +358,9 @@ func (k *Keeper) execProbes(ctx context.Context) (*wire.Findings, error) {
 // isHexOrDecimal matches the times, addresses and IDs in which the output of two runs differs.
 func isHexOrDecimal(r rune) bool { return unicode.Is(unicode.ASCII_Hex_Digit, r) }
 
-// logOutput copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
+// logOutputIfNew copies the probes' log lines and panic stacks to the agent's log. A failing probe is retried every few
 // seconds, so output that only repeats the previous run is left out.
-func (k *Keeper) logOutput(output []byte) {
+func (k *Keeper) logOutputIfNew(output []byte) {
 	shape := strings.Join(strings.FieldsFunc(string(output), isHexOrDecimal), "")
 	if shape == k.lastLoggedOutput {
 		return
@@ -396,7 +396,7 @@ func lastLine(b []byte) []byte {
 }
 
 // limitedBuffer keeps up to max bytes and records whether there were more. It does
-// not embed the buffer, because the buffer's ReadFromParent would ignore the limit.
+// not embed the buffer, because the buffer's ReadFrom would ignore the limit.
 type limitedBuffer struct {
 	buf        bytes.Buffer
 	max        int

@@ -29,7 +29,7 @@ func keeper(t *testing.T, script string) (*Keeper, *int, func(string)) {
 
 	write(script)
 	changed := 0
-	k := &Keeper{Program: program, DataDir: t.TempDir(), OwnBlockers: func() []wire.Blocker { return nil }, WriteFacts: func() {},
+	k := &Keeper{ProbesProgram: program, DataDir: t.TempDir(), DetectAgentBlockers: func() []wire.Blocker { return nil }, WriteFacts: func() {},
 		OnBlockerChange: func() { changed++ }, Log: hclog.NewNullLogger()}
 	k.Init()
 	return k, &changed, write
@@ -39,7 +39,7 @@ const clean = `echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok"
 const lingers = `echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":true,"findings":[{"code":"linger_disabled","severity":"block"}]}]}'`
 
 func codes(k *Keeper) (out []string) {
-	s, _ := k.Snapshot()
+	s, _ := k.CheckInReport()
 	if s == nil {
 		return nil
 	}
@@ -67,13 +67,13 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 	}
 
 	k, changed, _ := keeper(t, clean)
-	k.RecheckOwn()
-	if s, own := k.Snapshot(); s != nil || own != nil || *changed != 0 {
+	k.RecheckAgentBlockers()
+	if s, own := k.CheckInReport(); s != nil || own != nil || *changed != 0 {
 		t.Fatal("readiness before the first run")
 	}
 
 	k.probe(t.Context())
-	if s, _ := k.Snapshot(); s == nil || len(s.Blockers) != 0 || *changed != 1 {
+	if s, _ := k.CheckInReport(); s == nil || len(s.Blockers) != 0 || *changed != 1 {
 		t.Fatalf("%+v, %d changes", s, *changed)
 	}
 }
@@ -92,21 +92,21 @@ func TestOutputOfProbesIsLoggedOnce(t *testing.T) {
 func TestOnlyOwnBlockersAreReportedBeforeProbes(t *testing.T) { // R15
 	k, _, write := keeper(t, "exit 1")
 	own := []wire.Blocker{{Code: "draining"}}
-	k.OwnBlockers = func() []wire.Blocker { return own }
-	k.RecheckOwn()
-	if s, covers := k.Snapshot(); s == nil || len(s.Blockers) != 1 || !slices.Equal(covers, []string{"draining"}) {
+	k.DetectAgentBlockers = func() []wire.Blocker { return own }
+	k.RecheckAgentBlockers()
+	if s, covers := k.CheckInReport(); s == nil || len(s.Blockers) != 1 || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
 
 	own = nil
-	k.RecheckOwn()
-	if s, covers := k.Snapshot(); s != nil || !slices.Equal(covers, []string{"draining"}) {
+	k.RecheckAgentBlockers()
+	if s, covers := k.CheckInReport(); s != nil || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
 
 	write(clean)
 	k.probe(t.Context())
-	if s, covers := k.Snapshot(); s == nil || covers != nil {
+	if s, covers := k.CheckInReport(); s == nil || covers != nil {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
 }

@@ -15,7 +15,7 @@ func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 		k := &Keeper{hasProbed: true}
 		k.Init()
 		result := make(chan string)
-		go k.schedule(t.Context(), func(context.Context) { k.byProbe["host"] = []wire.Blocker{{Severity: <-result}} })
+		go k.probeLoop(t.Context(), func(context.Context) { k.blockersByProbe["host"] = []wire.Blocker{{Severity: <-result}} })
 
 		probesAfter := func(severity string, seconds ...time.Duration) {
 			t.Helper()
@@ -42,14 +42,14 @@ func TestNewNumbersAloneDoNotChangeCheckIn(t *testing.T) {
 		t.Helper()
 		write(strings.Replace(lingers, `"code"`, `"detail":"`+found+`","code"`, 1))
 		k.probe(t.Context())
-		if s, _ := k.Snapshot(); s.Blockers[0].Detail != want {
+		if s, _ := k.CheckInReport(); s.Blockers[0].Detail != want {
 			t.Fatalf("got %q, want %q", s.Blockers[0].Detail, want)
 		}
 	}
 
 	reports("200 MiB free", "200 MiB free")
 	reports("99 MiB free", "200 MiB free")
-	k.numbersUpdatedAt = k.numbersUpdatedAt.Add(-numbersUpdateInterval)
+	k.findingsReplacedAt = k.findingsReplacedAt.Add(-numbersUpdateInterval)
 	reports("99 MiB free", "99 MiB free")
 	reports("read-only", "read-only")
 }

@@ -36,7 +36,7 @@ func readStoredBlockers(data string) map[string][]wire.Blocker {
 
 // storeBlockers writes the findings if they have changed. After a failure, the next run of the probes tries again.
 func (k *Keeper) storeBlockers(blocks map[string][]wire.Blocker) {
-	if sameFindings(blocks, k.storedBlockers) {
+	if sameFindingsIgnoringNumbers(blocks, k.storedVendorBlockers) {
 		return
 	}
 
@@ -53,5 +53,5 @@ func (k *Keeper) storeBlockers(blocks map[string][]wire.Blocker) {
 		return
 	}
 
-	k.storedBlockers = blocks
+	k.storedVendorBlockers = blocks
 }

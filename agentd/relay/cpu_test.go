@@ -37,7 +37,7 @@ func TestProcessorWithoutAESNegotiatesChaCha20(t *testing.T) {
 		t.Errorf("the gateway negotiated %+v", got)
 	}
 
-	gateway, err := gatewayConfig()
+	gateway, err := noAuthServerConfig()
 	if err != nil {
 		t.Fatal(err)
 	}

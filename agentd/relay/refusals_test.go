@@ -34,7 +34,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 		"stopped":    {[]wire.Signer{other, key}, agentpath.LatchFile, wire.ExitRelayStopped},
 	} {
 		data := t.TempDir()
-		_, err := signers.Set(data, c.keys, signers.Now)
+		_, err := signers.AddOrUpdate(data, c.keys, signers.LocalChangeNumber)
 		if err := errors.Join(err, os.WriteFile(filepath.Join(data, c.file), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -55,9 +55,9 @@ func TestGatewayFollowsAnswerOfSudo(t *testing.T) { // R5
 
 	for user, want := range map[string]bool{"fleet-admin": true, "fleet-former": false} {
 		refusals := 0
-		s := &server{sudo: newSudoCheck(user, []string{"PATH=" + dir}), onRefused: func() { refusals++ }, handleSession: func(ssh.NewChannel) {}}
+		s := &server{sudo: newSudoCheck(user, []string{"PATH=" + dir}), onSudoRefused: func() { refusals++ }, handleSession: func(ssh.NewChannel) {}}
 		s.sudo.askedAt = s.sudo.askedAt.Add(-time.Minute)
-		got := s.allowsNewWork()
+		got := s.sudoAllowsNewWork()
 		s.serveChannel(t.Context(), sessionRequest{})
 		if got != want || (want && refusals != 0) || (!want && refusals != 2) {
 			t.Errorf("%s: got admitted %t, %d refusals", user, got, refusals)

@@ -49,11 +49,11 @@ type exitReason struct {
 func (e *exitReason) Error() string { return e.message }
 
 type relay struct {
-	session  string
-	lifetime time.Duration
-	config   *ssh.ServerConfig
-	host     machine
-	log      io.Writer
+	sessionID string
+	lifetime  time.Duration
+	sshConfig *ssh.ServerConfig
+	host      machine
+	log       io.Writer
 
 	mu         sync.Mutex
 	activeUses int
@@ -96,7 +96,7 @@ func (m *relay) awaitExitReason(ctx context.Context) error {
 	}
 }
 
-// beginUse keeps the relay open until endUse() is called.
+// beginUse keeps the relay open until done() is called.
 func (m *relay) beginUse() (done func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,7 +131,7 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 	for ctx.Err() == nil {
 		w, err := m.host.connectToDepot(ctx)
 		if err != nil && !arrived && time.Now().After(giveUp) {
-			end(depotUnreachable(err))
+			end(exitReasonForDialError(err))
 			return
 		}
 
@@ -166,8 +166,8 @@ func (m *relay) acceptStreams(ctx context.Context, end context.CancelCauseFunc) 
 	}
 }
 
-// depotUnreachable returns the exit reason of a relay whose depot the machine has never reached.
-func depotUnreachable(err error) *exitReason {
+// exitReasonForDialError returns the exit reason of a relay whose depot the machine has never reached.
+func exitReasonForDialError(err error) *exitReason {
 	switch {
 	case errors.Is(err, depot.ErrPinMismatch):
 		return &exitReason{wire.ExitRelayPin, err.Error()}

@@ -66,7 +66,7 @@ func newKey() ssh.Signer {
 // begin holds a relay. wait() returns how it has ended, and how long it has lasted.
 func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*exitReason, time.Duration)) {
 	f.streams = make(chan net.Conn)
-	m := &relay{session: "s_meeting", lifetime: wire.RelayLifetime, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
+	m := &relay{sessionID: "s_meeting", lifetime: wire.RelayLifetime, sshConfig: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
 	ended := make(chan *exitReason, 1)
 	began := time.Now()
 	go func() { ended <- m.run(t.Context()) }()

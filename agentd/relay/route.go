@@ -11,8 +11,8 @@ import (
 // proxyChooser chooses the proxy for each of a relay's connections to the depot. A stored setting is never bypassed. The service's
 // HTTPS_PROXY may be a system-wide default that cannot reach the depot, so a relay uses it only if it cannot connect directly.
 type proxyChooser struct {
-	source       proxy.Source
-	prefersProxy bool // the last connection needed the service's proxy
+	source          proxy.Source
+	lastNeededProxy bool // the last connection needed the service's proxy
 }
 
 // tryEach calls connect() with each permitted setting, until one reaches the depot at the URL.
@@ -23,12 +23,12 @@ func (r *proxyChooser) tryEach(url string, connect func(proxy.Setting) error) (e
 	}
 
 	routes := []proxy.Setting{{}, setting}
-	if r.prefersProxy {
+	if r.lastNeededProxy {
 		slices.Reverse(routes)
 	}
 	for _, via := range routes {
 		if err = connect(via); !errors.Is(err, depot.ErrUnreachable) {
-			r.prefersProxy = !via.URL.Empty()
+			r.lastNeededProxy = !via.URL.Empty()
 			break
 		}
 	}

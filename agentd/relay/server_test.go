@@ -19,9 +19,9 @@ func (busyChannel) Close() error               { return nil }
 
 func serverWhereSudo(allows bool) *server {
 	return &server{
-		sudo:      &sudoCheck{askSudo: func() bool { return allows }, rulesVersion: func() string { return "" }},
-		onRefused: func() {},
-		beginUse:  func() func() { return func() {} },
+		sudo:          &sudoCheck{askSudo: func() bool { return allows }, rulesVersion: func() string { return "" }},
+		onSudoRefused: func() {},
+		beginUse:      func() func() { return func() {} },
 	}
 }
 
@@ -35,7 +35,7 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 		s, later := serverWhereSudo(allowed), time.Now().Add(time.Hour)
 		for name, stream := range map[string]io.Reader{
 			"agent stream":         &useTrackingChannel{Channel: busyChannel{}, server: s},
-			"script after a pause": &scriptChannel{Channel: busyChannel{}, server: s, admittedAt: later},
+			"script after a pause": &scriptChannel{Channel: busyChannel{}, server: s, sudoCheckedAt: later},
 			"endless script":       &scriptChannel{Channel: busyChannel{}, server: s, lastInputAt: later},
 		} {
 			if n, err := stream.Read(make([]byte, 1)); (n == 1) != allowed {
@@ -45,7 +45,7 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 
 		var minted, opened bool
 		s.handleSession = func(ssh.NewChannel) { opened = true }
-		s.loginToken = func(context.Context) (string, error) {
+		s.mintLoginToken = func(context.Context) (string, error) {
 			minted = true
 			return "", nil
 		}
@@ -53,7 +53,7 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 		requests := make(chan *ssh.Request, 1)
 		requests <- &ssh.Request{Type: wire.GatewayLogin}
 		close(requests)
-		s.serveRequests(t.Context(), requests)
+		s.serveGlobalRequests(t.Context(), requests)
 		s.serveChannel(t.Context(), sessionRequest{})
 		if minted != allowed || opened != allowed {
 			t.Errorf("allowed %t: got token %t, session %t", allowed, minted, opened)

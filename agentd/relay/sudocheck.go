@@ -29,19 +29,19 @@ type sudoCheck struct {
 	askSudo      func() bool
 	rulesVersion func() string // changes with the local rules and accounts
 
-	mu           sync.Mutex
-	refused      bool
-	askedAt      time.Time // without the monotonic clock, which stops during a suspend
-	askedVersion string
+	mu                    sync.Mutex
+	refused               bool
+	askedAt               time.Time // without the monotonic clock, which stops during a suspend
+	rulesVersionWhenAsked string
 }
 
 // newSudoCheck returns the check for a person who has just passed sudo. `env` has the PATH with sudo.
 func newSudoCheck(user string, env []string) *sudoCheck {
-	atLogin := shadowEntry(user)
+	atLogin := readAccountState(user)
 	ask := func() bool {
-		return isAccountStillValid(atLogin, shadowEntry(user), time.Now()) && sudoAllows(user, env)
+		return isAccountStillValid(atLogin, readAccountState(user), time.Now()) && sudoAllows(user, env)
 	}
-	return &sudoCheck{askSudo: ask, rulesVersion: rulesVersion, askedAt: time.Now().Round(0), askedVersion: rulesVersion()}
+	return &sudoCheck{askSudo: ask, rulesVersion: sudoFilesModTimes, askedAt: time.Now().Round(0), rulesVersionWhenAsked: sudoFilesModTimes()}
 }
 
 // allows reports whether new work may begin.
@@ -54,17 +54,17 @@ func (c *sudoCheck) allows() bool {
 	defer c.mu.Unlock()
 
 	version := c.rulesVersion()
-	if time.Since(c.askedAt).Abs() >= sudoAnswerLifetime || version != c.askedVersion {
+	if time.Since(c.askedAt).Abs() >= sudoAnswerLifetime || version != c.rulesVersionWhenAsked {
 		c.refused = !c.askSudo()
 		c.askedAt = time.Now().Round(0)
-		c.askedVersion = version
+		c.rulesVersionWhenAsked = version
 	}
 
 	return !c.refused
 }
 
-// stillRefuses is like !allows(), but asks sudo only after a refusal. It is for streams that are opened in advance.
-func (c *sudoCheck) stillRefuses() bool {
+// recheckRefusal is like !allows(), but asks sudo only after a refusal. It is for streams that are opened in advance.
+func (c *sudoCheck) recheckRefusal() bool {
 	if c == nil {
 		return false
 	}
@@ -74,7 +74,7 @@ func (c *sudoCheck) stillRefuses() bool {
 	return refused && !c.allows()
 }
 
-func rulesVersion() string {
+func sudoFilesModTimes() string {
 	var version strings.Builder
 	for _, path := range []string{"/etc/sudoers", "/etc/sudoers.d", "/etc/group", "/etc/shadow"} {
 		if info, err := os.Stat(path); err == nil {
@@ -105,19 +105,19 @@ func sudoAllows(user string, env []string) bool {
 
 // accountState has what PAM would refuse a login for. sudo -l does not ask PAM.
 type accountState struct {
-	locked  bool
-	expires time.Time // zero for never
+	passwordLocked bool
+	expires        time.Time // zero for never
 }
 
 // isAccountStillValid reports whether nobody has ended the account. The password of an account with only keys is locked from the start.
 func isAccountStillValid(atLogin, current accountState, now time.Time) bool {
-	lockedSince := current.locked && !atLogin.locked
+	lockedSince := current.passwordLocked && !atLogin.passwordLocked
 	expired := !current.expires.IsZero() && !now.Before(current.expires)
 	return !lockedSince && !expired
 }
 
-// shadowEntry returns the zero state for an account that is not local.
-func shadowEntry(user string) accountState {
+// readAccountState returns the zero state for an account that is not local.
+func readAccountState(user string) accountState {
 	shadow, _ := os.ReadFile("/etc/shadow")
 	defer clear(shadow)
 	return parseShadow(shadow, user)
@@ -130,7 +130,7 @@ func parseShadow(shadow []byte, user string) (state accountState) {
 		if len(fields) < 8 || string(fields[0]) != user {
 			continue
 		}
-		state.locked = bytes.HasPrefix(fields[1], []byte("!"))
+		state.passwordLocked = bytes.HasPrefix(fields[1], []byte("!"))
 		if days, err := strconv.ParseUint(string(fields[7]), 10, 31); err == nil {
 			state.expires = time.Unix(int64(days)*24*60*60, 0)
 		}

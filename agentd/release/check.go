@@ -22,54 +22,56 @@ const (
 // HealthScript is the script that verifies a version, with what its order gave it. The variables can be secrets, so it is kept
 // in a private file without a spare copy, and only while the version is current.
 type HealthScript struct {
-	Script []byte                `json:"-"`
-	Argv   []wire.Exact          `json:"argv"` // the name of the script's file, and its arguments
-	Env    map[string]wire.Exact `json:"env"`
-	Dir    wire.Exact            `json:"dir"` // as wire.SessionRequest.Dir
+	Script  []byte                `json:"-"`
+	Argv    []wire.Exact          `json:"argv"` // the name of the script's file, and its arguments
+	Env     map[string]wire.Exact `json:"env"`
+	WorkDir wire.Exact            `json:"dir"` // as wire.SessionRequest.Dir
 }
 
 // Format implements fmt.Formatter, because a check contains secrets.
 func (HealthScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
-// Author returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
-func (c *HealthScript) Author() string { return string(c.Env[wire.AuthorEnvVar]) }
+// AuthorFingerprint returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
+func (c *HealthScript) AuthorFingerprint() string { return string(c.Env[wire.AuthorEnvVar]) }
 
 // ScriptPath returns the file of the script that a session's check has, or will have.
 func (k *Keeper) ScriptPath(session string, c *HealthScript) string {
 	return filepath.Join(k.ChecksDir, session, scriptDir, string(c.Argv[0]))
 }
 
-// EachDir returns the directory in which the order of a session leaves the machine's entry for its check.
-func (k *Keeper) EachDir(session string) string { return filepath.Join(k.ChecksDir, session, eachDir) }
+// PerMachineFileDir returns the directory in which the order of a session leaves the machine's entry for its check.
+func (k *Keeper) PerMachineFileDir(session string) string {
+	return filepath.Join(k.ChecksDir, session, eachDir)
+}
 
-// SetAuthor makes another key the author of the check that a release has now.
-func (k *Keeper) SetAuthor(name, fingerprint string) error {
+// SetCheckAuthor makes another key the author of the check that a release has now.
+func (k *Keeper) SetCheckAuthor(name, fingerprint string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	v := k.doc.Current[name]
-	if !v.Checked {
+	v := k.state.Current[name]
+	if !v.CheckedByScript {
 		return nil
 	}
 
-	c, _, err := k.ReadCheck(v)
-	if err != nil || (v.Bound && c.Author() == fingerprint) {
+	c, _, err := k.ReadHealthScript(v)
+	if err != nil || (v.CheckBoundToAuthor && c.AuthorFingerprint() == fingerprint) {
 		return err
 	}
 	defer k.OnCurrentChange()
 
 	c.Env[wire.AuthorEnvVar] = wire.Exact(fingerprint)
-	if err := k.storeCheck(v.Session, &c); err != nil {
+	if err := k.storeHealthScript(v.InstallSessionID, &c); err != nil {
 		return err
 	}
 
-	v.Bound = true
-	k.doc.Current[name] = v
-	k.publishCurrent()
+	v.CheckBoundToAuthor = true
+	k.state.Current[name] = v
+	k.cacheCurrentVersions()
 	return k.save()
 }
 
-func (k *Keeper) storeCheck(session string, c *HealthScript) error {
+func (k *Keeper) storeHealthScript(session string, c *HealthScript) error {
 	dir := filepath.Join(k.ChecksDir, session)
 	if err := os.MkdirAll(filepath.Join(dir, scriptDir), 0o700); err != nil {
 		return err
@@ -81,9 +83,9 @@ func (k *Keeper) storeCheck(session string, c *HealthScript) error {
 		durable.SyncDir(k.ChecksDir))
 }
 
-// ReadCheck returns the check of a version, and the path of its script.
-func (k *Keeper) ReadCheck(v Version) (c HealthScript, path string, err error) {
-	dir := filepath.Join(k.ChecksDir, v.Session)
+// ReadHealthScript returns the check of a version, and the path of its script.
+func (k *Keeper) ReadHealthScript(v Version) (c HealthScript, path string, err error) {
+	dir := filepath.Join(k.ChecksDir, v.InstallSessionID)
 	settings, err := durable.ReadPrivate(filepath.Join(dir, settingsFile), 2*wire.MaxOrderText)
 	if err != nil {
 		return c, "", err
@@ -95,17 +97,17 @@ func (k *Keeper) ReadCheck(v Version) (c HealthScript, path string, err error) {
 		c.Env = map[string]wire.Exact{}
 	}
 
-	path = k.ScriptPath(v.Session, &c)
+	path = k.ScriptPath(v.InstallSessionID, &c)
 	c.Script, err = durable.ReadPrivate(path, wire.MaxOrderInput)
 	return c, path, err
 }
 
-// sweepChecks removes the checks that the document does not name. After a failure, the next write tries again.
-func (k *Keeper) sweepChecks() {
+// removeUnusedChecks removes the checks that the document does not name. After a failure, the next write tries again.
+func (k *Keeper) removeUnusedChecks() {
 	named := map[string]bool{}
-	for _, versions := range []map[string]Version{k.doc.Current, k.doc.Attempts} {
+	for _, versions := range []map[string]Version{k.state.Current, k.state.Attempts} {
 		for _, v := range versions {
-			named[v.Session] = v.Checked
+			named[v.InstallSessionID] = v.CheckedByScript
 		}
 	}
 

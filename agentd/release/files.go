@@ -35,7 +35,7 @@ const (
 
 // ArchiveCache keeps the archives of each release's current and previous version, as NAME/SHA256.
 //
-// It is only a cache. Nothing is flushed or locked, and failures are ignored, because Open verifies each archive. A crash or a
+// It is only a cache. Nothing is flushed or locked, and failures are ignored, because OpenVerified verifies each archive. A crash or a
 // race between agentd and a carrier therefore costs at most a download.
 type ArchiveCache struct{ dir string }
 
@@ -44,8 +44,8 @@ func ArchiveCacheIn(data string) ArchiveCache {
 	return ArchiveCache{filepath.Join(data, agentpath.ReleaseFilesDir)}
 }
 
-// Open returns the archive with this digest, or nil if it is missing or damaged. The caller must close it.
-func (f ArchiveCache) Open(release, digest string) *os.File {
+// OpenVerified returns the archive with this digest, or nil if it is missing or damaged. The caller must close it.
+func (f ArchiveCache) OpenVerified(release, digest string) *os.File {
 	if _, err := secret.ParseDigest(digest); err != nil {
 		return nil
 	}
@@ -64,8 +64,8 @@ func (f ArchiveCache) Open(release, digest string) *os.File {
 	return file
 }
 
-// Add makes the file at a path the archive of the release's attempt, and moves it. The caller has verified the digest.
-func (f ArchiveCache) Add(release, digest, path string) {
+// AddForAttempt makes the file at a path the archive of the release's attempt, and moves it. The caller has verified the digest.
+func (f ArchiveCache) AddForAttempt(release, digest, path string) {
 	dir := filepath.Join(f.dir, release)
 	os.MkdirAll(dir, 0o700)
 	os.Remove(filepath.Join(dir, linkAttempt))
@@ -79,8 +79,8 @@ func (f ArchiveCache) linkedDigest(release, link string) string {
 	return digest
 }
 
-// resolveAttempt ends an attempt, and drops the archives that are then neither current nor previous.
-func (f ArchiveCache) resolveAttempt(attempt Version, succeeded bool) {
+// promoteOrDropAttempt ends an attempt, and drops the archives that are then neither current nor previous.
+func (f ArchiveCache) promoteOrDropAttempt(attempt Version, succeeded bool) {
 	name := attempt.Name
 	dir := filepath.Join(f.dir, name)
 	if succeeded && attempt.IsRemoval() {
@@ -106,8 +106,8 @@ func (f ArchiveCache) resolveAttempt(attempt Version, succeeded bool) {
 	f.MakeRoom(0)
 }
 
-// keepOnly drops the archives of all other releases. An older agent leaves them behind when it removes a release.
-func (f ArchiveCache) keepOnly(exists func(release string) bool) {
+// removeUnknownReleases drops the archives of all other releases. An older agent leaves them behind when it removes a release.
+func (f ArchiveCache) removeUnknownReleases(exists func(release string) bool) {
 	releases, _ := os.ReadDir(f.dir)
 	for _, e := range releases {
 		if !exists(e.Name()) {
@@ -116,7 +116,7 @@ func (f ArchiveCache) keepOnly(exists func(release string) bool) {
 	}
 }
 
-func (f ArchiveCache) freeBytes() int64 {
+func (f ArchiveCache) diskFreeBytes() int64 {
 	disk, _ := diskspace.Of(filepath.Dir(f.dir))
 	if disk.TotalBytes == 0 { // unknown, or without a limit
 		return maxKeptBytes + LowDiskBytes
@@ -125,15 +125,15 @@ func (f ArchiveCache) freeBytes() int64 {
 }
 
 // HasRoom reports whether the disk can keep a further archive of this size, beside its unpacked files.
-func (f ArchiveCache) HasRoom(size int64) bool { return f.freeBytes()-2*size >= fullDiskBytes }
+func (f ArchiveCache) HasRoom(size int64) bool { return f.diskFreeBytes()-2*size >= fullDiskBytes }
 
 // MakeRoom drops the archives that the disk cannot keep once this many bytes are written, and those beyond their limit.
-func (f ArchiveCache) MakeRoom(size int64) { f.evict(f.freeBytes()-size, maxKeptBytes) }
+func (f ArchiveCache) MakeRoom(size int64) { f.evict(f.diskFreeBytes()-size, maxKeptBytes) }
 
 type keptArchive struct {
-	path         string
-	size         int64
-	minFreeBytes int64 // bytes
+	path                string
+	size                int64
+	evictBelowFreeBytes int64 // bytes
 }
 
 // evict applies each archive's need to a disk with "free" bytes, and leaves at most "limit" bytes.
@@ -144,7 +144,7 @@ func (f ArchiveCache) evict(free, limit int64) {
 		total += a.size
 	}
 	for _, a := range archives {
-		if (free < a.minFreeBytes || total > limit) && os.Remove(a.path) == nil {
+		if (free < a.evictBelowFreeBytes || total > limit) && os.Remove(a.path) == nil {
 			free += a.size
 			total -= a.size
 		}
@@ -165,7 +165,7 @@ func (f ArchiveCache) inEvictionOrder() []keptArchive {
 			}
 			a := keptArchive{filepath.Join(dir, e.Name()), info.Size(), fullDiskBytes}
 			if e.Name() == f.linkedDigest(release.Name(), linkPrevious) {
-				a.minFreeBytes = LowDiskBytes
+				a.evictBelowFreeBytes = LowDiskBytes
 				previous = append(previous, a)
 			} else {
 				others = append(others, a)

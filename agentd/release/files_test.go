@@ -17,7 +17,7 @@ func digestOf(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]
 func filesAfter(t *testing.T, attempts string) ArchiveCache {
 	data := t.TempDir()
 	f := ArchiveCacheIn(data)
-	if f.freeBytes() < LowDiskBytes+1<<20 {
+	if f.diskFreeBytes() < LowDiskBytes+1<<20 {
 		t.Skip("the disk is too full to keep archives")
 	}
 
@@ -33,10 +33,10 @@ func filesAfter(t *testing.T, attempts string) ArchiveCache {
 			if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			f.Add("till", digestOf(content), path)
+			f.AddForAttempt("till", digestOf(content), path)
 		}
 
-		f.resolveAttempt(Version{ReleaseMark: mark}, !fails)
+		f.promoteOrDropAttempt(Version{ReleaseMark: mark}, !fails)
 	}
 
 	return f
@@ -44,7 +44,7 @@ func filesAfter(t *testing.T, attempts string) ArchiveCache {
 
 func keptLetters(f ArchiveCache) (letters string) {
 	for _, content := range []string{"a", "b", "c"} {
-		if file := f.Open("till", digestOf(content)); file != nil {
+		if file := f.OpenVerified("till", digestOf(content)); file != nil {
 			file.Close()
 			letters += content
 		}

@@ -26,8 +26,8 @@ const formerFile = "releases-former.json"
 
 // formerMachine is the content of formerFile.
 type formerMachine struct {
-	Machine  string   `json:"machine"`
-	Sessions []string `json:"sessions"`
+	MachineID              string   `json:"machine"`
+	PerMachineFileSessions []string `json:"sessions"`
 }
 
 // RecordFormerMachine must be called before the credential of a machine is replaced with that of another one.
@@ -37,16 +37,16 @@ func RecordFormerMachine(data, machine string) error {
 		return fmt.Errorf("cannot read the record of releases: %w", err)
 	}
 
-	var stored document
+	var stored stateFile
 	if json.Unmarshal(text, &stored) != nil {
 		return nil // without a record, every release is installed again
 	}
 
-	note := formerMachine{Machine: machine}
+	note := formerMachine{MachineID: machine}
 	for _, versions := range []map[string]Version{stored.Current, stored.Attempts} {
 		for _, v := range versions {
-			if v.Entry != 0 || v.Unnumbered {
-				note.Sessions = append(note.Sessions, v.Session)
+			if v.EntryNumber != 0 || v.EntryUnnumbered {
+				note.PerMachineFileSessions = append(note.PerMachineFileSessions, v.InstallSessionID)
 			}
 		}
 	}
@@ -55,60 +55,60 @@ func RecordFormerMachine(data, machine string) error {
 	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
 }
 
-// ForgetFormer forgets the versions that RecordFormerMachine has listed, if the device now has another ID. The next ResolveAttempts saves that.
+// ForgetFormerIDVersions forgets the versions that RecordFormerMachine has listed, if the device now has another ID. The next ResolveAttempts saves that.
 // It reports whether Current has changed.
-func (k *Keeper) ForgetFormer(machine string) bool {
-	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.File), formerFile), maxFile) // most machines have no note
+func (k *Keeper) ForgetFormerIDVersions(machine string) bool {
+	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.StatePath), formerFile), maxFile) // most machines have no note
 	var note formerMachine
-	if json.Unmarshal(text, &note) != nil || machine == "" || machine == note.Machine {
+	if json.Unmarshal(text, &note) != nil || machine == "" || machine == note.MachineID {
 		return false
 	}
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.formerSessions = note.Sessions
-	k.formerID.Store(&note.Machine)
-	before := len(k.doc.Current)
-	for name, v := range k.doc.Current {
-		if slices.Contains(note.Sessions, v.Session) {
-			k.doc.Former[name] = v
-			delete(k.doc.Current, name)
+	k.sessionsOfFormerID = note.PerMachineFileSessions
+	k.formerMachineID.Store(&note.MachineID)
+	before := len(k.state.Current)
+	for name, v := range k.state.Current {
+		if slices.Contains(note.PerMachineFileSessions, v.InstallSessionID) {
+			k.state.FormerIDVersions[name] = v
+			delete(k.state.Current, name)
 		}
 	}
 
-	if len(k.doc.Current) == before {
+	if len(k.state.Current) == before {
 		return false
 	}
 
 	k.unsaved = true
-	k.publishCurrent()
+	k.cacheCurrentVersions()
 	return true
 }
 
-// FormerReleases returns wire.CheckBody.FormerReleases. It never waits for the disk. The caller must not change the slice.
-func (k *Keeper) FormerReleases() []wire.MachineRelease {
-	if forgotten := k.formerReleases.Load(); forgotten != nil {
+// ReleasesOfFormerID returns wire.CheckBody.ReleasesOfFormerID. It never waits for the disk. The caller must not change the slice.
+func (k *Keeper) ReleasesOfFormerID() []wire.MachineRelease {
+	if forgotten := k.releasesOfFormerID.Load(); forgotten != nil {
 		return *forgotten
 	}
 	return nil
 }
 
-// FormerID returns wire.CheckBody.FormerID. It never waits for the disk.
-func (k *Keeper) FormerID() string {
-	if id := k.formerID.Load(); id != nil && len(k.FormerReleases()) > 0 {
+// FormerMachineID returns wire.CheckBody.FormerMachineID. It never waits for the disk.
+func (k *Keeper) FormerMachineID() string {
+	if id := k.formerMachineID.Load(); id != nil && len(k.ReleasesOfFormerID()) > 0 {
 		return *id
 	}
 	return ""
 }
 
-func (k *Keeper) publishFormer() {
-	maps.DeleteFunc(k.doc.Former, func(_ string, v Version) bool { return v.IsRemoval() })
+func (k *Keeper) cacheFormerReleases() {
+	maps.DeleteFunc(k.state.FormerIDVersions, func(_ string, v Version) bool { return v.IsRemoval() })
 
 	var forgotten []wire.MachineRelease
-	names := slices.Sorted(maps.Keys(k.doc.Former))
+	names := slices.Sorted(maps.Keys(k.state.FormerIDVersions))
 	for _, name := range names[:min(len(names), wire.MaxReleases)] {
-		forgotten = append(forgotten, wire.MachineRelease{ReleaseMark: k.doc.Former[name].ReleaseMark})
+		forgotten = append(forgotten, wire.MachineRelease{ReleaseMark: k.state.FormerIDVersions[name].ReleaseMark})
 	}
-	k.formerReleases.Store(&forgotten)
+	k.releasesOfFormerID.Store(&forgotten)
 }

@@ -14,8 +14,8 @@ func TestKeptArchiveMustMatchItsDigest(t *testing.T) { // R53
 		if err := os.WriteFile(data+"/download", []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		ArchiveCacheIn(data).Add("till", digest, data+"/download")
-		file := ArchiveCacheIn(data).Open("till", digest)
+		ArchiveCacheIn(data).AddForAttempt("till", digest, data+"/download")
+		file := ArchiveCacheIn(data).OpenVerified("till", digest)
 		if (file != nil) != (content == "signed") {
 			t.Errorf("%s: got opened %t", content, file != nil)
 		}

@@ -34,17 +34,17 @@ import (
 )
 
 const (
-	// maxRemoved is how many removed releases keep their numbers. The oldest one makes room.
-	maxRemoved = 256
-	maxFile    = 1 << 20
+	// maxRemovedReleases is how many removed releases keep their numbers. The oldest one makes room.
+	maxRemovedReleases = 256
+	maxFile            = 1 << 20
 )
 
 // Errors of Keeper.ReserveAttempt.
 var (
 	ErrAlreadyCurrent  = errors.New("the machine already has this version")
-	ErrOlder           = errors.New("the machine has a newer version")
+	ErrOlderVersion    = errors.New("the machine has a newer version")
 	ErrEntryOlder      = errors.New("the machine has a newer per-machine file")
-	ErrAhead           = errors.New("the version is dated in the future")
+	ErrFutureVersion   = errors.New("the version is dated in the future")
 	ErrTooManyReleases = errors.New("the machine has too many releases")
 	ErrBusy            = errors.New("another order for this release is still in progress")
 )
@@ -55,20 +55,20 @@ var ErrDamaged = errors.New("the record of releases is damaged")
 // Version is a version with the session that has installed it, or that tries to.
 type Version struct {
 	wire.ReleaseMark
-	Session string `json:"session"`
-	Checked bool   `json:"checked,omitempty"` // Keeper.Dir has a check under the session's ID
-	Bound   bool   `json:"bound,omitempty"`   // that check names its author
-	Entry   int64  `json:"entry,omitempty"`   // see wire.MachineRelease
-	// Unnumbered means that a per-machine file came without a number for Entry. Older agents ignore the field.
-	Unnumbered bool `json:"unnumbered,omitempty"`
+	InstallSessionID   string `json:"session"`
+	CheckedByScript    bool   `json:"checked,omitempty"` // Keeper.ChecksDir has a check under the session's ID
+	CheckBoundToAuthor bool   `json:"bound,omitempty"`   // that check names its author
+	EntryNumber        int64  `json:"entry,omitempty"`   // see wire.MachineRelease
+	// EntryUnnumbered means that a per-machine file came without a number for EntryNumber. Older agents ignore the field.
+	EntryUnnumbered bool `json:"unnumbered,omitempty"`
 }
 
-// document is the content of the file. Its keys are the names of the releases.
-type document struct {
+// stateFile is the content of the file. Its keys are the names of the releases.
+type stateFile struct {
 	Current  map[string]Version `json:"current"`
 	Attempts map[string]Version `json:"attempts"`
-	// Former has the versions that ForgetFormer took out of Current. Older agents ignore and drop the field.
-	Former map[string]Version `json:"former,omitempty"`
+	// FormerIDVersions has the versions that ForgetFormerIDVersions took out of Current. Older agents ignore and drop the field.
+	FormerIDVersions map[string]Version `json:"former,omitempty"`
 }
 
 // Outcome says what has become of a session.
@@ -84,20 +84,20 @@ const (
 
 // Keeper keeps the versions. It is safe for concurrent use.
 type Keeper struct {
-	File      string
+	StatePath string
 	ChecksDir string // the directory of the checks
 	// OnCurrentChange is called when the result of Current has changed. It must not block.
 	OnCurrentChange func()
 
-	current        atomic.Pointer[[]Version]
-	formerReleases atomic.Pointer[[]wire.MachineRelease] // see Former
-	formerID       atomic.Pointer[string]
+	current            atomic.Pointer[[]Version]
+	releasesOfFormerID atomic.Pointer[[]wire.MachineRelease] // see ReleasesOfFormerID
+	formerMachineID    atomic.Pointer[string]
 
-	mu             sync.Mutex
-	doc            document        // its maps are nil until the file has been read
-	starting       map[string]bool // the releases whose attempts have no session yet
-	formerSessions []string        // the sessions that ForgetFormer has ruled out
-	unsaved        bool
+	mu                 sync.Mutex
+	state              stateFile       // its maps are nil until the file has been read
+	attemptsStarting   map[string]bool // the releases whose attempts have no session yet
+	sessionsOfFormerID []string        // the sessions that ForgetFormerIDVersions has ruled out
+	unsaved            bool
 }
 
 // Load reads the file, unless it has been read. After ErrDamaged, the Keeper works without the former content.
@@ -108,48 +108,50 @@ func (k *Keeper) Load() error {
 }
 
 func (k *Keeper) load() error {
-	if k.doc.Current != nil {
+	if k.state.Current != nil {
 		return nil
 	}
 
-	text, err := durable.ReadPrivate(k.File, maxFile)
-	var stored document
+	text, err := durable.ReadPrivate(k.StatePath, maxFile)
+	var stored stateFile
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = nil
 	case err != nil:
 		return fmt.Errorf("cannot read the record of releases: %w", err)
 	case json.Unmarshal(text, &stored) != nil:
-		stored, err = document{}, ErrDamaged
+		stored, err = stateFile{}, ErrDamaged
 	}
 
-	k.doc = document{validVersions(stored.Current), validVersions(stored.Attempts), validVersions(stored.Former)}
-	k.starting = map[string]bool{}
-	k.publishCurrent()
-	k.archives().keepOnly(func(name string) bool { return !k.doc.Current[name].IsRemoval() || !k.doc.Attempts[name].IsRemoval() })
+	k.state = stateFile{validVersions(stored.Current), validVersions(stored.Attempts), validVersions(stored.FormerIDVersions)}
+	k.attemptsStarting = map[string]bool{}
+	k.cacheCurrentVersions()
+	k.archives().removeUnknownReleases(func(name string) bool {
+		return !k.state.Current[name].IsRemoval() || !k.state.Attempts[name].IsRemoval()
+	})
 	return err
 }
 
-func (k *Keeper) archives() ArchiveCache { return ArchiveCacheIn(filepath.Dir(k.File)) }
+func (k *Keeper) archives() ArchiveCache { return ArchiveCacheIn(filepath.Dir(k.StatePath)) }
 
 func validVersions(stored map[string]Version) map[string]Version {
 	versions := map[string]Version{}
 	for name, v := range stored {
-		if v.Name == name && v.Check() == nil && wire.IsSessionID(v.Session) {
+		if v.Name == name && v.Check() == nil && wire.IsSessionID(v.InstallSessionID) {
 			versions[name] = v
 		}
 	}
 	return versions
 }
 
-func (k *Keeper) publishCurrent() {
-	k.publishFormer()
-	if len(k.doc.Current) == 0 && k.Current() == nil {
+func (k *Keeper) cacheCurrentVersions() {
+	k.cacheFormerReleases()
+	if len(k.state.Current) == 0 && k.Current() == nil {
 		return
 	}
 	current := []Version{}
-	for _, name := range slices.Sorted(maps.Keys(k.doc.Current)) {
-		if v := k.doc.Current[name]; !v.IsRemoval() {
+	for _, name := range slices.Sorted(maps.Keys(k.state.Current)) {
+		if v := k.state.Current[name]; !v.IsRemoval() {
 			current = append(current, v)
 		}
 	}
@@ -169,12 +171,12 @@ func (k *Keeper) Current() []Version {
 func (k *Keeper) IsDeploying(name string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	_, tried := k.doc.Attempts[name]
+	_, tried := k.state.Attempts[name]
 	return tried
 }
 
 // ReserveAttempt judges the order of a version, and makes it the release's attempt. After a success, the caller calls RecordAttempt
-// before it creates the session, and FinishStarting in any case.
+// before it creates the session, and ClearStartingMark in any case.
 //
 // With the number that the machine has, an order installs the version again, leaves the release, or returns to it.
 func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) error {
@@ -186,39 +188,39 @@ func (k *Keeper) ReserveAttempt(o *wire.Order, session string, now time.Time) er
 		return err
 	}
 
-	has := k.doc.Current[mark.Name]
-	_, busy := k.doc.Attempts[mark.Name]
+	has := k.state.Current[mark.Name]
+	_, busy := k.state.Attempts[mark.Name]
 	switch {
 	case max(mark.Number, o.Each.Number()) > now.Add(wire.MaxOrderClockAhead).UnixMilli():
-		return ErrAhead
+		return ErrFutureVersion
 	case mark.Number < has.Number:
-		return ErrOlder
+		return ErrOlderVersion
 	case busy:
 		return ErrBusy
 	case mark.Number == has.Number && mark.IsRemoval() == has.IsRemoval() && o.Env[wire.ReinstallEnvVar] == "":
 		return ErrAlreadyCurrent
-	case o.Each != nil && o.Each.Number() < has.Entry:
+	case o.Each != nil && o.Each.Number() < has.EntryNumber:
 		return ErrEntryOlder
-	case !mark.IsRemoval() && has.IsRemoval() && k.releaseCount() >= wire.MaxReleases:
+	case !mark.IsRemoval() && has.IsRemoval() && k.projectedReleaseCount() >= wire.MaxReleases:
 		return ErrTooManyReleases
 	}
 
-	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
-	attempt.Unnumbered = o.Each != nil && attempt.Entry == 0
+	attempt := Version{ReleaseMark: mark, InstallSessionID: session, EntryNumber: max(o.Each.Number(), has.EntryNumber)}
+	attempt.EntryUnnumbered = o.Each != nil && attempt.EntryNumber == 0
 	if mark.IsRemoval() && mark.Number > has.Number { // the team has forgotten all entries
-		attempt.Entry = 0
+		attempt.EntryNumber = 0
 	}
 
-	k.doc.Attempts[mark.Name] = attempt
-	k.starting[mark.Name] = true
+	k.state.Attempts[mark.Name] = attempt
+	k.attemptsStarting[mark.Name] = true
 	return nil
 }
 
-// releaseCount returns how many releases the machine has if all attempts succeed.
-func (k *Keeper) releaseCount() int {
+// projectedReleaseCount returns how many releases the machine has if all attempts succeed.
+func (k *Keeper) projectedReleaseCount() int {
 	n := len(k.Current())
-	for name, v := range k.doc.Attempts {
-		if !v.IsRemoval() && k.doc.Current[name].IsRemoval() {
+	for name, v := range k.state.Attempts {
+		if !v.IsRemoval() && k.state.Current[name].IsRemoval() {
 			n++
 		}
 	}
@@ -230,25 +232,25 @@ func (k *Keeper) RecordAttempt(name string, check *HealthScript) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	attempt := k.doc.Attempts[name]
+	attempt := k.state.Attempts[name]
 	k.unsaved = true // so that ResolveAttempts removes what a failure leaves
 	if check != nil && !attempt.IsRemoval() {
-		if err := k.storeCheck(attempt.Session, check); err != nil {
+		if err := k.storeHealthScript(attempt.InstallSessionID, check); err != nil {
 			return fmt.Errorf("cannot store the release's health check: %w", err)
 		}
-		attempt.Checked = true
-		attempt.Bound = check.Author() != ""
-		k.doc.Attempts[name] = attempt
+		attempt.CheckedByScript = true
+		attempt.CheckBoundToAuthor = check.AuthorFingerprint() != ""
+		k.state.Attempts[name] = attempt
 	}
 
 	return k.save()
 }
 
-// FinishStarting says that the session of a reserved attempt exists now, or never will.
-func (k *Keeper) FinishStarting(name string) {
+// ClearStartingMark says that the session of a reserved attempt exists now, or never will.
+func (k *Keeper) ClearStartingMark(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	delete(k.starting, name)
+	delete(k.attemptsStarting, name)
 }
 
 // ResolveAttempts ends the attempts whose sessions have an outcome.
@@ -261,15 +263,15 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 	}
 
 	changed := false
-	for name, attempt := range k.doc.Attempts {
-		if k.starting[name] {
+	for name, attempt := range k.state.Attempts {
+		if k.attemptsStarting[name] {
 			continue
 		}
 
-		ended := outcomeOf(attempt.Session)
-		if ended != Undecided && slices.Contains(k.formerSessions, attempt.Session) {
+		ended := outcomeOf(attempt.InstallSessionID)
+		if ended != Undecided && slices.Contains(k.sessionsOfFormerID, attempt.InstallSessionID) {
 			if ended != Failed {
-				k.doc.Former[name] = attempt
+				k.state.FormerIDVersions[name] = attempt
 				changed = true
 			}
 			ended = Failed
@@ -279,16 +281,16 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 		case Undecided:
 			continue
 		case SucceededWithoutCheck:
-			attempt.Checked = false
+			attempt.CheckedByScript = false
 			fallthrough
 		case Succeeded:
-			k.doc.Current[name] = attempt
-			delete(k.doc.Former, name)
+			k.state.Current[name] = attempt
+			delete(k.state.FormerIDVersions, name)
 			changed = true
 		}
 
-		k.archives().resolveAttempt(attempt, ended != Failed)
-		delete(k.doc.Attempts, name)
+		k.archives().promoteOrDropAttempt(attempt, ended != Failed)
+		delete(k.state.Attempts, name)
 		k.unsaved = true
 	}
 
@@ -299,28 +301,28 @@ func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 	k.pruneRemoved()
 	err := k.save()
 	if changed {
-		k.publishCurrent()
+		k.cacheCurrentVersions()
 		k.OnCurrentChange()
 	}
 
 	return err
 }
 
-// pruneRemoved applies maxRemoved.
+// pruneRemoved applies maxRemovedReleases.
 func (k *Keeper) pruneRemoved() {
-	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.IsRemoval() })
+	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.state.Current)), func(v Version) bool { return !v.IsRemoval() })
 	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
-	for _, v := range removed[min(len(removed), maxRemoved):] {
-		delete(k.doc.Current, v.Name)
+	for _, v := range removed[min(len(removed), maxRemovedReleases):] {
+		delete(k.state.Current, v.Name)
 	}
 }
 
 func (k *Keeper) save() error {
-	text, _ := json.Marshal(k.doc) // never fails: it has only numbers and strings
-	if err := durable.WriteFile(k.File, text, 0o600); err != nil {
+	text, _ := json.Marshal(k.state) // never fails: it has only numbers and strings
+	if err := durable.WriteFile(k.StatePath, text, 0o600); err != nil {
 		return fmt.Errorf("cannot write the record of releases: %w", err)
 	}
 	k.unsaved = false
-	k.sweepChecks()
+	k.removeUnusedChecks()
 	return nil
 }

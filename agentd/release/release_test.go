@@ -13,7 +13,7 @@ import (
 )
 
 func newKeeper(dir string) *Keeper {
-	return &Keeper{File: filepath.Join(dir, "releases.json"), ChecksDir: filepath.Join(dir, "checks"), OnCurrentChange: func() {}}
+	return &Keeper{StatePath: filepath.Join(dir, "releases.json"), ChecksDir: filepath.Join(dir, "checks"), OnCurrentChange: func() {}}
 }
 
 func succeeded(string) Outcome { return Succeeded }
@@ -24,7 +24,7 @@ func install(k *Keeper, name, version string, number int64) error {
 		return err
 	}
 	err := k.RecordAttempt(name, &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
-	k.FinishStarting(name)
+	k.ClearStartingMark(name)
 	return errors.Join(err, k.ResolveAttempts(succeeded))
 }
 
@@ -46,7 +46,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 		t.Errorf("one more release: %v", err)
 	}
 	for _, v := range k.Current() {
-		if _, _, err := k.ReadCheck(v); err != nil {
+		if _, _, err := k.ReadHealthScript(v); err != nil {
 			t.Errorf("%s: ReadCheck failed: %v", v, err)
 		}
 	}
@@ -66,7 +66,7 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 		t.Errorf("before the session exists: %v", err)
 	}
 
-	k.FinishStarting("till")
+	k.ClearStartingMark("till")
 	if err := errors.Join(k.ResolveAttempts(failed), install(k, "till", "v2", 2)); err != nil {
 		t.Errorf("after the failure: %v", err)
 	}
@@ -74,7 +74,7 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 
 func TestDamagedRecordIsReportedAndReplaced(t *testing.T) {
 	k := newKeeper(t.TempDir())
-	if err := os.WriteFile(k.File, []byte(`{"current":`), 0o600); err != nil {
+	if err := os.WriteFile(k.StatePath, []byte(`{"current":`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := k.Load(); !errors.Is(err, ErrDamaged) {
@@ -98,11 +98,11 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		{"v1", 10, 30, "1", nil},
 		{"v1", 10, 10, "1", ErrEntryOlder},
 		{"v2", 20, 20, "", ErrEntryOlder},
-		{"v2", 20, time.Now().AddDate(1, 0, 0).UnixMilli(), "", ErrAhead},
+		{"v2", 20, time.Now().AddDate(1, 0, 0).UnixMilli(), "", ErrFutureVersion},
 		{"", 10, 0, "", nil},
 		{"v1", 10, 10, "", ErrEntryOlder},
 		{"v1", 10, 30, "", nil},
-		{"v0", 5, 30, "1", ErrOlder},
+		{"v0", 5, 30, "1", ErrOlderVersion},
 	} {
 		o := &wire.Order{
 			Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number},
@@ -116,7 +116,7 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		k := newKeeper(dir)
 		err := k.ReserveAttempt(o, wire.NewSessionID(), time.Now())
 		if err == nil {
-			k.FinishStarting("till")
+			k.ClearStartingMark("till")
 			err = k.ResolveAttempts(succeeded)
 		}
 		if !errors.Is(err, c.want) {
@@ -131,7 +131,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	installSecret := func(number int64) error {
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.OrderEach{Digest: fmt.Sprint(number, ".x")}}
 		err := k.ReserveAttempt(o, wire.NewSessionID(), time.Now())
-		k.FinishStarting("vpn")
+		k.ClearStartingMark("vpn")
 		return errors.Join(err, k.ResolveAttempts(succeeded))
 	}
 
@@ -139,7 +139,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 		t.Helper()
 		k = newKeeper(dir)
 		err = errors.Join(err, k.Load())
-		k.ForgetFormer(machine)
+		k.ForgetFormerIDVersions(machine)
 		if got := k.Current(); err != nil || len(got) != want {
 			t.Fatalf("%s: got %v and %v, want %d releases", when, got, err, want)
 		}
@@ -149,15 +149,15 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	wantReleases("after a failed enrollment", "m_a", 1, RecordFormerMachine(dir, "m_a"))
 	wantReleases("under a new ID", "m_b", 0, nil)
 	wantReleases("after a restart", "m_b", 0, k.ResolveAttempts(succeeded))
-	if got := k.FormerReleases(); len(got) != 1 || got[0].Number != 5 {
+	if got := k.ReleasesOfFormerID(); len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("got the former versions %v, want number 5", got)
 	}
-	if got := k.FormerID(); got != "m_a" {
+	if got := k.FormerMachineID(); got != "m_a" {
 		t.Errorf("got the former ID %q, want m_a", got)
 	}
 
 	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
-	if got := k.FormerReleases(); len(got) != 0 {
+	if got := k.ReleasesOfFormerID(); len(got) != 0 {
 		t.Errorf("got the former versions %v after an installation, want none", got)
 	}
 
@@ -177,14 +177,14 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		k := newKeeper(dir)
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
 		err := errors.Join(k.ReserveAttempt(o, wire.NewSessionID(), time.Now()), k.RecordAttempt("vpn", nil))
-		k.FinishStarting("vpn")
+		k.ClearStartingMark("vpn")
 		err = errors.Join(err, k.ResolveAttempts(func(string) Outcome { return c.outcome }), RecordFormerMachine(dir, "m_a"))
-		k.ForgetFormer("m_b")
+		k.ForgetFormerIDVersions("m_b")
 		if err := errors.Join(err, k.ResolveAttempts(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
 		}
 
-		if got := k.FormerReleases(); len(got) != 1 {
+		if got := k.ReleasesOfFormerID(); len(got) != 1 {
 			t.Errorf("%s: got the former versions %v, want one", name, got)
 		}
 	}

@@ -56,7 +56,7 @@ func Fill(data string, largest int64) error {
 		info, err := entry.Info()
 		if err == nil && isSlot(entry) && info.Size() == slotBytes {
 			have[entry.Name()] = true
-		} else if hasRoom(dir) { // otherwise a writer may be using it
+		} else if canSpareSlot(dir) { // otherwise a writer may be using it
 			os.Remove(filepath.Join(dir, entry.Name())) // a crash has left it; the next call tries again
 		}
 	}
@@ -66,7 +66,7 @@ func Fill(data string, largest int64) error {
 		if have[name] {
 			continue
 		}
-		if !hasRoom(dir) {
+		if !canSpareSlot(dir) {
 			return nil
 		}
 		if err := addSlot(dir, name); err != nil {
@@ -81,8 +81,8 @@ func isSlot(entry fs.DirEntry) bool {
 	return entry.Type().IsRegular() && strings.HasPrefix(entry.Name(), slotPrefix)
 }
 
-// hasRoom reports whether the disk can spare a slot.
-func hasRoom(dir string) bool {
+// canSpareSlot reports whether the disk can spare a slot.
+func canSpareSlot(dir string) bool {
 	disk, err := diskspace.Of(dir)
 	return err == nil && !disk.HasFewerBytes(minFreeBytes) && !disk.HasFewerInodes(minFreeInodes)
 }

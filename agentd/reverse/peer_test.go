@@ -39,7 +39,7 @@ func TestOnlyOwnAccountIsForwarded(t *testing.T) { // R33
 			client, _ := connectedTo(t, "own")
 			conn, _ := connectedTo(t, account)
 			l := &Listener{pendingConns: make(chan net.Conn, 1)}
-			if got := l.offer(t.Context(), client, conn); got != (account == "own") {
+			if got := l.offerToClient(t.Context(), client, conn); got != (account == "own") {
 				t.Errorf("got %t", got)
 			}
 		})

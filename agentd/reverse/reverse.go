@@ -28,9 +28,9 @@ import (
 
 const (
 	maxListeners = 64
-	// maxWaiting limits how many accepted connections can wait for the client on one listener. The kernel queues
+	// maxPendingConns limits how many accepted connections can wait for the client on one listener. The kernel queues
 	// the rest.
-	maxWaiting = 64
+	maxPendingConns = 64
 	// takeTimeout is how long an incoming connection waits for the client to accept it. Set.TakeConn waits equally
 	// long for a connection to arrive.
 	takeTimeout = 30 * time.Second
@@ -151,14 +151,14 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 		}
 	})
 
-	for slots := make(chan struct{}, maxWaiting); ; {
+	for slots := make(chan struct{}, maxPendingConns); ; {
 		slots <- struct{}{}
 		conn, ok := socket.Accept(l.socket)
 		if !ok {
 			return
 		}
 		wg.Go(func() {
-			if !l.offer(ctx, client, conn) {
+			if !l.offerToClient(ctx, client, conn) {
 				conn.Close()
 			}
 			<-slots
@@ -166,8 +166,8 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 	}
 }
 
-// offer tells the client about an incoming connection, and reports whether the client took it.
-func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
+// offerToClient tells the client about an incoming connection, and reports whether the client took it.
+func (l *Listener) offerToClient(ctx context.Context, client, conn net.Conn) bool {
 	if unix, ok := conn.(*net.UnixConn); ok && !socket.IsTrustedPeer(unix) {
 		return false
 	}

@@ -17,14 +17,14 @@ import (
 // crash before its creation only repeats that line.
 const endRecordedFile = "end-recorded"
 
-// recordStart comes before the start, because the command may end the agent.
-func (m *Manager) recordStart(ctx context.Context, r record) {
-	a := wire.Activity{ID: r.ID, Kind: wire.ActivitySession, Order: r.Order, Argv: r.Argv, ArgvCut: r.ArgvCut}
+// logStartActivity comes before the start, because the command may end the agent.
+func (m *Manager) logStartActivity(ctx context.Context, r record) {
+	a := wire.Activity{ID: r.ID, Kind: wire.ActivitySession, Order: r.OrderID, Argv: r.Argv, ArgvCut: r.ArgvCut}
 	switch {
-	case r.holdsRelay():
+	case r.isRelayProcess():
 		a.Kind = wire.ActivityRelay
 		a.Argv = nil
-	case r.Order != "":
+	case r.OrderID != "":
 		a.Kind = wire.ActivityOrder
 	case len(r.Argv) == 0:
 		a.Argv = []string{r.Argv0}
@@ -32,15 +32,15 @@ func (m *Manager) recordStart(ctx context.Context, r record) {
 	m.Activity.Add(ctx, a)
 }
 
-// recordFailedStart records the end of a session if the error of its start says that it does not exist.
-func (m *Manager) recordFailedStart(id string, err error) {
-	if err != nil && !errors.Is(err, ErrUnclear) {
-		m.Activity.AddEnd(id, time.Now(), activitylog.Result(false), nil)
+// logFailedStartActivity records the end of a session if the error of its start says that it does not exist.
+func (m *Manager) logFailedStartActivity(id string, err error) {
+	if err != nil && !errors.Is(err, ErrHostStateUnknown) {
+		m.Activity.AddEnd(id, time.Now(), activitylog.ResultText(false), nil)
 	}
 }
 
-// recordEnd records the end of a session, unless the session still runs or its end is recorded.
-func (m *Manager) recordEnd(id string) {
+// logEndActivity records the end of a session, unless the session still runs or its end is recorded.
+func (m *Manager) logEndActivity(id string) {
 	dir := m.dirOf(id)
 	if m.Activity == nil || shim.HasMarker(dir, endRecordedFile) {
 		return
@@ -59,7 +59,7 @@ func (m *Manager) recordEnd(id string) {
 	recorded := false
 	switch o.State {
 	case wire.SessionExited:
-		recorded = m.Activity.AddEnd(id, at, cmp.Or(o.CutOffCause, activitylog.Result(o.Exit == 0)), &o.Exit)
+		recorded = m.Activity.AddEnd(id, at, cmp.Or(o.CutOffCause, activitylog.ResultText(o.ExitCode == 0)), &o.ExitCode)
 	case wire.SessionGone:
 		recorded = m.Activity.AddEnd(id, at, wire.SessionGone, nil)
 	}
@@ -69,11 +69,11 @@ func (m *Manager) recordEnd(id string) {
 	}
 }
 
-// RecordEnds brings the activity record up to date. Nothing announces the end of a session from an earlier agentd.
-func (m *Manager) RecordEnds() {
+// LogMissingEndActivity brings the activity record up to date. Nothing announces the end of a session from an earlier agentd.
+func (m *Manager) LogMissingEndActivity() {
 	ids, _ := m.ids() // a sweep reports the error
 	for _, id := range ids {
-		m.recordEnd(id)
+		m.logEndActivity(id)
 	}
 }
 
@@ -83,5 +83,5 @@ func (m *Manager) StartedBy(id string) (by wire.Actor, isOrder bool) {
 	if err != nil {
 		return by, false
 	}
-	return r.By, r.Order != ""
+	return r.StartedBy, r.OrderID != ""
 }

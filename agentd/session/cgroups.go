@@ -30,7 +30,7 @@ func (m *Manager) cgroupOf(id string) string {
 
 // NewHealthCheckJob returns the means to run one health check, in a cgroup of its own if sessions get one.
 func (m *Manager) NewHealthCheckJob() shim.HealthCheckJob {
-	return shim.HealthCheckJob{Program: m.ShimPath, Cgroup: m.cgroupOf("check-" + wire.NewSessionID())}
+	return shim.HealthCheckJob{ShimPath: m.ShimPath, CgroupDir: m.cgroupOf("check-" + wire.NewSessionID())}
 }
 
 // cgroupParent returns the directory that holds the sessions' cgroups, or "" if sessions get none.
@@ -42,7 +42,7 @@ func (m *Manager) cgroupParent() string {
 
 		parent, err := cgroup.ServiceDir()
 		if err == nil {
-			err = m.tryCgroup(filepath.Join(parent, trialCgroup))
+			err = m.testCgroupSupport(filepath.Join(parent, trialCgroup))
 		}
 		if err != nil {
 			m.Log.Info("sessions get no cgroup of their own", "reason", err)
@@ -55,14 +55,14 @@ func (m *Manager) cgroupParent() string {
 	return m.cgroupParentDir
 }
 
-// tryCgroup runs a session host without a session in a new cgroup. A successful start is not proof enough: some kernels
+// testCgroupSupport runs a session host without a session in a new cgroup. A successful start is not proof enough: some kernels
 // kill the new process if cgroup.kill was ever written in the cgroup of its parent, as systemctl kill does.
-func (m *Manager) tryCgroup(dir string) error {
-	group, err := cgroup.Create(dir)
+func (m *Manager) testCgroupSupport(dir string) error {
+	group, err := cgroup.CreateAndOpen(dir)
 	if err != nil {
 		return err
 	}
-	defer cgroup.Remove(dir)
+	defer cgroup.RemoveIfEmpty(dir)
 	defer group.Close()
 
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -70,7 +70,7 @@ func (m *Manager) tryCgroup(dir string) error {
 
 	cmd := exec.CommandContext(ctx, m.ShimPath)
 	cmd.Env, cmd.SysProcAttr = []string{}, &syscall.SysProcAttr{}
-	cgroup.StartIn(cmd.SysProcAttr, group)
+	cgroup.SetStartCgroup(cmd.SysProcAttr, group)
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("cannot run a program in a new cgroup: %w", err)
 	}
@@ -87,21 +87,21 @@ func (m *Manager) sweepCgroups() {
 	entries, _ := os.ReadDir(parent)
 	for _, e := range entries {
 		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.StateGone {
-			m.cleanUpAbandoned(id)
-			cgroup.Remove(filepath.Join(parent, id))
+			m.cleanUpOrphanedOrder(id)
+			cgroup.RemoveIfEmpty(filepath.Join(parent, id))
 		}
 	}
 }
 
-// cleanUpAbandoned cleans up after an order whose session host was killed. The kernel has killed only the command's
-// process group then (see shim.Config.Tied), and the script is still stored.
-func (m *Manager) cleanUpAbandoned(id string) {
+// cleanUpOrphanedOrder cleans up after an order whose session host was killed. The kernel has killed only the command's
+// process group then (see shim.Config.TiedToHost), and the script is still stored.
+func (m *Manager) cleanUpOrphanedOrder(id string) {
 	dir := m.dirOf(id)
 	if m.isStarting(id) || stateOf(dir) != shim.StateGone || shim.HasMarker(dir, shim.ExitFile) {
 		return
 	}
 
-	if r, err := m.load(id); err != nil || r.Order == "" {
+	if r, err := m.load(id); err != nil || r.OrderID == "" {
 		return
 	}
 	if group := m.cgroupOf(id); group != "" && !shim.HasMarker(dir, shim.ResultFile) {

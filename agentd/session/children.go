@@ -10,22 +10,22 @@ import (
 	"syscall"
 )
 
-// childSet holds the PIDs of the session hosts that this process must reap. They remain its children when
-// agentd re-executes itself, so Manager.ChildPIDs and Manager.AdoptChildren carry the set across a restart. The PIDs
+// unreapedHosts holds the PIDs of the session hosts that this process must reap. They remain its children when
+// agentd re-executes itself, so Manager.UnreapedHostPIDs and Manager.AdoptHostPIDs carry the set across a restart. The PIDs
 // cannot go stale, because the kernel does not reuse a PID until the process is reaped.
-type childSet struct {
+type unreapedHosts struct {
 	mu   sync.Mutex
 	pids map[int]struct{}
 	wake chan struct{} // signals that a PID was added; its process may have exited already
 }
 
-func (c *childSet) init() {
+func (c *unreapedHosts) init() {
 	if c.pids == nil {
 		c.pids, c.wake = map[int]struct{}{}, make(chan struct{}, 1)
 	}
 }
 
-func (c *childSet) add(pids ...int) {
+func (c *unreapedHosts) add(pids ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -43,7 +43,7 @@ func (c *childSet) add(pids ...int) {
 }
 
 // reap collects the exit status of the processes that have ended, and removes their PIDs.
-func (c *childSet) reap() {
+func (c *unreapedHosts) reap() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.pids {
@@ -54,9 +54,9 @@ func (c *childSet) reap() {
 	}
 }
 
-// Reap collects the exit status of session hosts when they exit, until ctx ends.
-func (m *Manager) Reap(ctx context.Context) {
-	c := &m.children
+// ReapHostsLoop collects the exit status of session hosts when they exit, until ctx ends.
+func (m *Manager) ReapHostsLoop(ctx context.Context) {
+	c := &m.hostPIDs
 	c.mu.Lock()
 	c.init()
 	c.mu.Unlock()
@@ -76,13 +76,13 @@ func (m *Manager) Reap(ctx context.Context) {
 	}
 }
 
-// ChildPIDs returns the PIDs of the session hosts that are not reaped yet.
-func (m *Manager) ChildPIDs() []int {
-	m.children.mu.Lock()
-	defer m.children.mu.Unlock()
-	return slices.Sorted(maps.Keys(m.children.pids))
+// UnreapedHostPIDs returns the PIDs of the session hosts that are not reaped yet.
+func (m *Manager) UnreapedHostPIDs() []int {
+	m.hostPIDs.mu.Lock()
+	defer m.hostPIDs.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.hostPIDs.pids))
 }
 
-// AdoptChildren registers child processes to reap. Pass it the PIDs that Manager.ChildPIDs returned before agentd
+// AdoptHostPIDs registers child processes to reap. Pass it the PIDs that Manager.UnreapedHostPIDs returned before agentd
 // restarted.
-func (m *Manager) AdoptChildren(pids []int) { m.children.add(pids...) }
+func (m *Manager) AdoptHostPIDs(pids []int) { m.hostPIDs.add(pids...) }

@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// dial connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
+// dialHost connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
 // asks the host to create the socket again. If the session host is about to exit, dial waits until it has
 // exited, so that the caller finds it either reachable or gone.
-func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
+func (m *Manager) dialHost(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, hostRequestTimeout)
 	defer cancel()
 
@@ -31,13 +31,13 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 		nc, err := dialAndGreet(ctx, r)
 		absent := errors.Is(err, fs.ErrNotExist)
 		notListening := absent || errors.Is(err, syscall.ECONNREFUSED) || isHangUp(err)
-		if err == nil || !notListening || shim.StateOf(dir) != shim.StateAlive {
+		if err == nil || !notListening || shim.HostStateOf(dir) != shim.StateAlive {
 			return nc, err
 		}
 
 		if absent && !asked {
 			asked = true
-			if pid, err := shim.PID(dir); err == nil && pid > 1 && shim.StateOf(dir) == shim.StateAlive {
+			if pid, err := shim.ReadHostPID(dir); err == nil && pid > 1 && shim.HostStateOf(dir) == shim.StateAlive {
 				syscall.Kill(pid, syscall.SIGHUP) // ask the session host to recreate its socket; the PID is valid while the lock is held
 			}
 		}
@@ -49,12 +49,12 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 }
 
 func dialAndGreet(ctx context.Context, r *record) (net.Conn, error) {
-	nc, err := socket.DialPrivate(ctx, r.Socket)
+	nc, err := socket.DialPrivate(ctx, r.HostSocket)
 	if err != nil {
 		return nil, err
 	}
 	nc.SetWriteDeadline(time.Now().Add(hostRequestTimeout))
-	if _, err := nc.Write(frame.Append(nil, frame.Hello, []byte(r.Token))); err != nil {
+	if _, err := nc.Write(frame.Append(nil, frame.Hello, []byte(r.HostToken))); err != nil {
 		nc.Close()
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func isHangUp(err error) bool {
 }
 
 // callHost sends one request to a session host and returns its answer. If the session host closes the connection
-// without an answer, it is about to exit. In that case, callHost() retries once, which makes dial() wait until the
+// without an answer, it is about to exit. In that case, callHost() retries once, which makes dialHost() wait until the
 // session host is gone.
 func (m *Manager) callHost(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
 	got, p, err := m.callHostOnce(ctx, r, t, payload)
@@ -79,7 +79,7 @@ func (m *Manager) callHost(ctx context.Context, r *record, t frame.Type, payload
 }
 
 func (m *Manager) callHostOnce(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
-	nc, err := m.dial(ctx, r)
+	nc, err := m.dialHost(ctx, r)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -103,8 +103,8 @@ func (m *Manager) queryInfo(ctx context.Context, r *record) (*frame.InfoAnswer, 
 	return &info, frame.ParseJSON(p, &info)
 }
 
-// loadStarted waits until a session has started, and returns its record.
-func (m *Manager) loadStarted(ctx context.Context, id string) (*record, error) {
+// awaitStartAndLoad waits until a session has started, and returns its record.
+func (m *Manager) awaitStartAndLoad(ctx context.Context, id string) (*record, error) {
 	if err := m.waitStarted(ctx, id); err != nil {
 		return nil, err
 	}
@@ -115,11 +115,11 @@ func (m *Manager) loadStarted(ctx context.Context, id string) (*record, error) {
 func (m *Manager) sendSignal(ctx context.Context, r *record, name string) error {
 	t, p, err := m.callHost(ctx, r, frame.Signal, []byte(name))
 	if err != nil {
-		switch shim.StateOf(m.dirOf(r.ID)) {
+		switch shim.HostStateOf(m.dirOf(r.ID)) {
 		case shim.StateGone:
 			return ErrEnded
 		case shim.StateUnknown:
-			return ErrUnclear
+			return ErrHostStateUnknown
 		}
 		return fmt.Errorf("cannot reach session host: %w", err)
 	}
@@ -185,28 +185,28 @@ func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	return err == nil, err
 }
 
-// Connect connects to a session host. It returns nil if the session host is gone; the caller then
+// ConnectToHost connects to a session host. It returns nil if the session host is gone; the caller then
 // uses Replay. Otherwise, the caller closes the connection. The error can wrap ErrNotFound or
-// ErrUnclear.
-func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
-	r, err := m.loadStarted(ctx, id)
+// ErrHostStateUnknown.
+func (m *Manager) ConnectToHost(ctx context.Context, id string) (*HostConn, error) {
+	r, err := m.awaitStartAndLoad(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 
-	nc, err := m.dial(ctx, r)
+	nc, err := m.dialHost(ctx, r)
 	if err == nil {
 		return &HostConn{nc, r.AcceptsHandover}, nil
 	}
 	if shim.IsUnfinished(m.dirOf(id)) { // its next session host is about to start
-		return nil, ErrUnclear
+		return nil, ErrHostStateUnknown
 	}
 
-	switch shim.StateOf(m.dirOf(id)) {
+	switch shim.HostStateOf(m.dirOf(id)) {
 	case shim.StateGone:
 		return nil, nil
 	case shim.StateUnknown:
-		return nil, ErrUnclear
+		return nil, ErrHostStateUnknown
 	}
 
 	return nil, fmt.Errorf("cannot reach session host: %w", err)

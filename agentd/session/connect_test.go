@@ -18,7 +18,7 @@ func TestTokenIsNotSentToAnotherAccount(t *testing.T) {
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "s")
 	foreign.Listen(t, path)
-	if _, err := dialAndGreet(t.Context(), &record{Socket: path, Token: "t"}); !errors.Is(err, socket.ErrForeignOwner) {
+	if _, err := dialAndGreet(t.Context(), &record{HostSocket: path, HostToken: "t"}); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf("hello: got %v, want socket.ErrForeign", err)
 	}
 }

@@ -53,19 +53,19 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	id := req.ID
 	if id == "" {
 		id = wire.NewSessionID()
-	} else if there, err := m.exists(ctx, id); err != nil || there {
+	} else if there, err := m.existsOnceStarted(ctx, id); err != nil || there {
 		return id, err
 	}
 
-	others, mine := m.reserveID(id)
+	others, mine := m.markStarting(id)
 	if !mine { // another request for the same ID is in progress
 		return m.awaitConcurrentCreate(ctx, id)
 	}
 	defer func() {
 		m.mu.Lock()
-		delete(m.starting, id)
+		delete(m.startingIDs, id)
 		if o.Relay != nil {
-			delete(m.maybeAlive, id)
+			delete(m.maybeAliveIDs, id)
 		}
 		m.mu.Unlock()
 	}()
@@ -82,30 +82,30 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		}
 	}
 
-	if err := m.admitSession(id, o, req.BesideOrder, others); err != nil {
+	if err := m.checkCanStart(id, o, req.BesideOrder, others); err != nil {
 		return "", err
 	}
 
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Relay: relay, By: activitylog.ActorOf(ctx)}
-	rec.MarksRead = true
+		HostToken: token.Reveal(), AcceptsHandover: true, OrderID: o.ID, RunsAlone: o.RunsAlone && !o.Repair, Relay: relay, StartedBy: activitylog.ActorOf(ctx)}
+	rec.HostMarksRead = true
 	rec.Name = req.Name
-	rec.HangUp = req.HangUp
+	rec.HangUpOnDisconnect = req.HangUp
 	rec.Argv, rec.ArgvCut = truncateArgv(req.Argv, maxShownArgv)
 	rec.extraFiles = map[string][]byte{shim.UploadFile: o.UploadCheckpoint, shim.CarryFile: o.CarrierPlan}
-	cfg.Input, cfg.Script = o.Input, o.Script
+	cfg.FixedInput, cfg.Script = o.Stdin, o.Script
 	cfg.TimeoutS = o.Timeout.Seconds()
-	cfg.Tied = o.ID != ""
-	cfg.Cgroup = m.cgroupOf(id)
-	cfg.ID, cfg.Token = id, rec.Token
+	cfg.TiedToHost = o.ID != ""
+	cfg.CgroupDir = m.cgroupOf(id)
+	cfg.ID, cfg.Token = id, rec.HostToken
 
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
 	if req.Name != "" {
 		cfg.Env = append(cfg.Env, "FLEET_SESSION_NAME="+req.Name)
 	}
 
-	cfg.Env = append(cfg.Env, DataDirVariables(filepath.Dir(m.Dir))...)
+	cfg.Env = append(cfg.Env, DataDirEnv(filepath.Dir(m.SessionsDir))...)
 	if len(o.CarrierPlan) > 0 {
 		err = m.startWithCarrier(ctx, rec, cfg, o)
 	} else {
@@ -115,8 +115,8 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		return "", err
 	}
 
-	if relay != nil && m.IsOutputComplete(relay.Session) && m.OnOrderEnded != nil {
-		m.OnOrderEnded() // the relay has ended during the start, so EndUntrusted may have missed this session
+	if relay != nil && m.IsOutputComplete(relay.HolderSessionID) && m.OnOrderEnded != nil {
+		m.OnOrderEnded() // the relay has ended during the start, so EndRevokedRelaySessions may have missed this session
 	}
 
 	m.PrestartHost()
@@ -136,20 +136,20 @@ func (m *Manager) startWithoutCarrier(ctx context.Context, rec record, cfg *shim
 		}
 	}
 
-	m.recordStart(ctx, rec)
+	m.logStartActivity(ctx, rec)
 	defer func() {
-		m.recordStartResult(err)
-		m.recordFailedStart(rec.ID, err)
+		m.updateLastStartFailure(err)
+		m.logFailedStartActivity(rec.ID, err)
 	}()
 
-	if cfg.Dir, err = m.makeDir(rec); err != nil {
+	if cfg.SessionDir, err = m.createDirWithRecord(rec); err != nil {
 		return err
 	}
 
 	err = m.startInDir(ctx, cfg)
-	if isOutOfSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
-		if dir, ok := m.makeDirInReserve(rec); ok {
-			cfg.Dir = dir
+	if isOutOfSpace(err) && !m.isInFallback(cfg.SessionDir) { // the record may fit in the quota while the other files do not
+		if dir, ok := m.makeDirInFallback(rec); ok {
+			cfg.SessionDir = dir
 			err = m.startInDir(ctx, cfg)
 		}
 	}
@@ -157,8 +157,8 @@ func (m *Manager) startWithoutCarrier(ctx context.Context, rec record, cfg *shim
 	return err
 }
 
-// recordStartResult remembers whether the most recent session has started: see UnusableBlocker.
-func (m *Manager) recordStartResult(err error) {
+// updateLastStartFailure remembers whether the most recent session has started: see UnusableBlocker.
+func (m *Manager) updateLastStartFailure(err error) {
 	var now *startFailure
 	if err != nil {
 		now = &startFailure{err, time.Now()}
@@ -168,18 +168,18 @@ func (m *Manager) recordStartResult(err error) {
 	}
 }
 
-// startInDir starts a session in cfg.Dir. After any error but ErrUnclear, the command has not run and the directory
+// startInDir starts a session in cfg.Dir. After any error but ErrHostStateUnknown, the command has not run and the directory
 // is gone.
 func (m *Manager) startInDir(ctx context.Context, cfg *shim.Config) error {
-	cfg.Socket = m.socketOf(cfg.Dir)
-	if m.inReserve(cfg.Dir) {
-		cfg.Limit = min(cfg.Limit, reserveLimit)
+	cfg.Socket = m.socketOf(cfg.SessionDir)
+	if m.isInFallback(cfg.SessionDir) {
+		cfg.OutputLimitBytes = min(cfg.OutputLimitBytes, fallbackOutputLimit)
 	}
 	// Keep starting the session even if the client disconnects. The client can retry with the same ID, and an
 	// aborted start would mark this machine as unusable.
-	err := m.spawn(context.WithoutCancel(ctx), cfg)
-	if err != nil && !m.removeFailed(cfg.Dir) {
-		return ErrUnclear // the session may exist; the client can ask again with the same ID
+	err := m.assignToHost(context.WithoutCancel(ctx), cfg)
+	if err != nil && !m.removeIfNotStarted(cfg.SessionDir) {
+		return ErrHostStateUnknown // the session may exist; the client can ask again with the same ID
 	}
 	return err
 }
@@ -198,54 +198,54 @@ func MayBeTaskLimit(err error) bool {
 	return errors.Is(err, syscall.EAGAIN) || errors.Is(err, errHostExited)
 }
 
-// reserveID marks the ID as starting and returns the IDs of the other starting sessions. It
+// markStarting marks the ID as starting and returns the IDs of the other starting sessions. It
 // returns false if the ID is already marked.
-func (m *Manager) reserveID(id string) (others map[string]bool, free bool) {
+func (m *Manager) markStarting(id string) (others map[string]bool, free bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if m.starting[id] {
+	if m.startingIDs[id] {
 		return nil, false
 	}
-	if m.starting == nil {
-		m.starting = map[string]bool{}
+	if m.startingIDs == nil {
+		m.startingIDs = map[string]bool{}
 	}
 
-	others = maps.Clone(m.starting)
-	m.starting[id] = true
-	m.loadEarlier()
-	m.maybeAlive[id] = struct{}{}
+	others = maps.Clone(m.startingIDs)
+	m.startingIDs[id] = true
+	m.loadPreexisting()
+	m.maybeAliveIDs[id] = struct{}{}
 	return others, true
 }
 
 // awaitConcurrentCreate waits for another request that is creating the same session.
 func (m *Manager) awaitConcurrentCreate(ctx context.Context, id string) (string, error) {
-	there, err := m.exists(ctx, id)
+	there, err := m.existsOnceStarted(ctx, id)
 	if err == nil && !there {
-		err = ErrUnclear
+		err = ErrHostStateUnknown
 	}
 	return id, err
 }
 
-// removeFailed removes the directory of a session that did not start. It first renames the
+// removeIfNotStarted removes the directory of a session that did not start. It first renames the
 // directory, so that a slow session host can no longer take the lock and start the session. If the
-// session host already holds the lock, the session exists. In that case, removeFailed restores the
+// session host already holds the lock, the session exists. In that case, removeIfNotStarted restores the
 // directory and returns false.
-func (m *Manager) removeFailed(dir string) bool {
+func (m *Manager) removeIfNotStarted(dir string) bool {
 	aside := dir + failedSuffix
 	if os.Rename(dir, aside) != nil {
-		return shim.StateOf(dir) == shim.StateGone
+		return shim.HostStateOf(dir) == shim.StateGone
 	}
-	if shim.StateOf(aside) != shim.StateGone && os.Rename(aside, dir) == nil {
+	if shim.HostStateOf(aside) != shim.StateGone && os.Rename(aside, dir) == nil {
 		return false
 	}
 	rmtree.Remove(aside)
 	return true
 }
 
-// `exists` reports whether a session with this ID was already created, as happens when a client retries a
+// existsOnceStarted reports whether a session with this ID was already created, as happens when a client retries a
 // request. If the session is still starting, the call waits for it.
-func (m *Manager) exists(ctx context.Context, id string) (bool, error) {
+func (m *Manager) existsOnceStarted(ctx context.Context, id string) (bool, error) {
 	if !wire.IsSessionID(id) {
 		return false, &RequestError{"malformed session ID"}
 	}
@@ -264,15 +264,15 @@ func (m *Manager) waitStarted(ctx context.Context, id string) error {
 	for m.isStarting(id) {
 		select {
 		case <-ctx.Done():
-			return ErrUnclear
+			return ErrHostStateUnknown
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 	return nil
 }
 
-// spawn gives the session to a session host and waits until the session has started.
-func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
+// assignToHost gives the session to a session host and waits until the session has started.
+func (m *Manager) assignToHost(ctx context.Context, cfg *shim.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
@@ -281,13 +281,13 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 		return err
 	}
 
-	id, order := cfg.ID, cfg.Tied // the callback must not keep cfg, which contains secrets
+	id, order := cfg.ID, cfg.TiedToHost // the callback must not keep cfg, which contains secrets
 	ended := func() { m.onSessionEnded(id, order) }
 	if h := m.hosts.takeIdle(); h != nil {
 		err := m.startOnHost(ctx, h, b, ended)
 		// An idle session host can exit just before it gets the session. If no lock file exists, that host has not
 		// started anything, so a new session host can take the session.
-		if _, locked := os.Lstat(filepath.Join(cfg.Dir, shim.LockFile)); err == nil || ctx.Err() != nil || !errors.Is(locked, fs.ErrNotExist) {
+		if _, locked := os.Lstat(filepath.Join(cfg.SessionDir, shim.LockFile)); err == nil || ctx.Err() != nil || !errors.Is(locked, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -307,12 +307,12 @@ func (m *Manager) startOnHost(ctx context.Context, h *sessionHost, config []byte
 		if err != nil {
 			h.close()
 		} else {
-			m.hosts.track(h, ended)
+			m.hosts.reuseWhenDone(h, ended)
 		}
 	}()
 
 	deadline, _ := ctx.Deadline()
-	if err := h.configure(config, deadline); err != nil {
+	if err := h.sendConfig(config, deadline); err != nil {
 		return err
 	}
 
@@ -336,8 +336,8 @@ func (m *Manager) startOnHost(ctx context.Context, h *sessionHost, config []byte
 	}
 }
 
-// DataDirVariables returns the variables that name places in the data directory, as K=V.
-func DataDirVariables(data string) []string {
+// DataDirEnv returns the variables that name places in the data directory, as K=V.
+func DataDirEnv(data string) []string {
 	return []string{
 		"FLEET_AGENTD=" + filepath.Join(data, agentpath.CurrentLink, "agentd"),
 		"FLEET_FACTS=" + filepath.Join(data, agentpath.FactsDir),

@@ -21,8 +21,8 @@ import (
 // in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.FallbackDir. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
-	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
-	reserveBytes = 16 << 20 // total size limit for the ended sessions in the reserve
+	fallbackOutputLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
+	maxFallbackBytes    = 16 << 20 // total size limit for the ended sessions in the reserve
 
 	// A session needs this many free bytes and inodes to start and to record its exit status.
 	neededBytes  = 256 << 10
@@ -31,43 +31,43 @@ const (
 
 // Dirs returns the directories of the installation.
 func (m *Manager) Dirs() agentpath.Dirs {
-	return agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}
+	return agentpath.Dirs{Data: filepath.Dir(m.SessionsDir), Runtime: m.RuntimeDir}
 }
 
 func (m *Manager) fallbackDir() string { return m.Dirs().FallbackDir(runtime.GOOS) }
 
-func (m *Manager) reserveDir() string { return filepath.Join(m.fallbackDir(), "reserve") }
+func (m *Manager) fallbackSessionsDir() string { return filepath.Join(m.fallbackDir(), "reserve") }
 
-// usesReserve reports whether there may be sessions in reserveDir, the fallback for a full or read-only disk.
-func (m *Manager) usesReserve() bool {
-	m.reserveOnce.Do(func() {
-		if _, err := os.Lstat(m.reserveDir()); err == nil {
-			m.hasReserve.Store(true)
+// mayHaveFallbackSessions reports whether there may be sessions in fallbackSessionsDir, the fallback for a full or read-only disk.
+func (m *Manager) mayHaveFallbackSessions() bool {
+	m.fallbackDirCheck.Do(func() {
+		if _, err := os.Lstat(m.fallbackSessionsDir()); err == nil {
+			m.fallbackDirExists.Store(true)
 		}
 	})
 	// Check the owner each time: if a cleaner of temporary files removes the directory, another account can create it
 	// again.
-	return m.hasReserve.Load() && installation.CheckPrivate(m.fallbackDir()) == nil
+	return m.fallbackDirExists.Load() && installation.CheckPrivate(m.fallbackDir()) == nil
 }
 
 // dirOf returns the directory of a session.
 func (m *Manager) dirOf(id string) string {
-	if m.usesReserve() {
-		dir := filepath.Join(m.reserveDir(), id)
+	if m.mayHaveFallbackSessions() {
+		dir := filepath.Join(m.fallbackSessionsDir(), id)
 		if _, err := os.Lstat(dir); err == nil {
 			return dir
 		}
 	}
-	return filepath.Join(m.Dir, id)
+	return filepath.Join(m.SessionsDir, id)
 }
 
-// inReserve reports whether a session is stored in reserveDir, the fallback for a full or read-only disk.
-func (m *Manager) inReserve(dir string) bool { return filepath.Dir(dir) == m.reserveDir() }
+// isInFallback reports whether a session is stored in fallbackSessionsDir, the fallback for a full or read-only disk.
+func (m *Manager) isInFallback(dir string) bool { return filepath.Dir(dir) == m.fallbackSessionsDir() }
 
 // socketOf returns the path of the socket of the session in dir.
 func (m *Manager) socketOf(dir string) string {
 	parent := m.RuntimeDir
-	if m.inReserve(dir) {
+	if m.isInFallback(dir) {
 		parent = m.fallbackDir()
 	}
 	return filepath.Join(parent, filepath.Base(dir)+".sock")
@@ -82,9 +82,9 @@ func (m *Manager) remove(id string) error {
 
 // ids lists all sessions.
 func (m *Manager) ids() (ids []string, _ error) {
-	dirs := []string{m.Dir}
-	if m.usesReserve() {
-		dirs = append(dirs, m.reserveDir())
+	dirs := []string{m.SessionsDir}
+	if m.mayHaveFallbackSessions() {
+		dirs = append(dirs, m.fallbackSessionsDir())
 	}
 
 	for _, dir := range dirs {
@@ -102,23 +102,23 @@ func (m *Manager) ids() (ids []string, _ error) {
 	return ids, nil
 }
 
-// makeDir creates a session's directory and writes the session record into it.
-func (m *Manager) makeDir(r record) (string, error) {
-	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
+// createDirWithRecord creates a session's directory and writes the session record into it.
+func (m *Manager) createDirWithRecord(r record) (string, error) {
+	if n := freeBytes(m.SessionsDir); n >= 0 && n < minFree {
 		m.Sweep(time.Now())
 	}
 
-	if !isNearlyFull(filepath.Dir(m.Dir)) {
-		if dir, err := m.makeDirIn(m.Dir, r); err == nil {
+	if !isNearlyFull(filepath.Dir(m.SessionsDir)) {
+		if dir, err := m.makeDirIn(m.SessionsDir, r); err == nil {
 			return dir, nil
 		}
 	}
 
-	if dir, ok := m.makeDirInReserve(r); ok {
+	if dir, ok := m.makeDirInFallback(r); ok {
 		return dir, nil
 	}
 
-	dir, err := m.makeDirIn(m.Dir, r) // the remaining space, or root's reserved blocks, may still be enough
+	dir, err := m.makeDirIn(m.SessionsDir, r) // the remaining space, or root's reserved blocks, may still be enough
 	if err != nil {
 		return "", fmt.Errorf("cannot create session directory: %w", err)
 	}
@@ -126,12 +126,12 @@ func (m *Manager) makeDir(r record) (string, error) {
 	return dir, nil
 }
 
-func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
-	if fallback, err := installation.PrepareFallback(m.Dirs()); err != nil || isNearlyFull(fallback) {
+func (m *Manager) makeDirInFallback(r record) (dir string, ok bool) {
+	if fallback, err := installation.PrepareFallbackRuntimeDir(m.Dirs()); err != nil || isNearlyFull(fallback) {
 		return "", false
 	}
-	m.hasReserve.Store(true)
-	dir, err := m.makeDirIn(m.reserveDir(), r)
+	m.fallbackDirExists.Store(true)
+	dir, err := m.makeDirIn(m.fallbackSessionsDir(), r)
 	return dir, err == nil
 }
 
@@ -143,7 +143,7 @@ func isNearlyFull(dir string) bool {
 
 func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 	dir := filepath.Join(parent, r.ID)
-	r.Socket = m.socketOf(dir)
+	r.HostSocket = m.socketOf(dir)
 	b, err := json.Marshal(r)
 	if err != nil {
 		return "", err
@@ -156,7 +156,7 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 		return "", err
 	}
 
-	// The record is not synced: a power failure ends the session anyway, unless shim.SaveUnfinished follows.
+	// The record is not synced: a power failure ends the session anyway, unless shim.PersistAsUnfinished follows.
 	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
 	for name, content := range r.extraFiles {
 		if err == nil && len(content) > 0 {

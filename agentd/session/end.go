@@ -26,16 +26,16 @@ const pollInterval = 250 * time.Millisecond
 
 // Outcome says how far a session has come.
 type Outcome struct {
-	State string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
-	Exit  int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
+	State    string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
+	ExitCode int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
 	// CutOffCause is "", or a cause such as wire.OrderTimedOut. It can be set while the session still runs. For an order
 	// with phases, it can also be a code such as wire.OrderUndone.
 	CutOffCause string
-	// HasSurvivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
+	// HasUnkillableProcesses means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
 	// they are gone.
-	HasSurvivors bool
-	Phase        string // see wire.OrderRecord.Phase
-	Download     wire.OrderDownload
+	HasUnkillableProcesses bool
+	Phase                  string // see wire.OrderRecord.Phase
+	DownloadProgress       wire.OrderDownload
 }
 
 // Outcome returns the outcome of a session. Unlike Get, it does not ask the session host.
@@ -49,23 +49,23 @@ func (m *Manager) Outcome(id string) Outcome {
 	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
 	switch {
 	case carried && (err == nil || state == shim.StateGone): // the carrier's result counts, however its process has ended
-		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOffCause: result.Code, Phase: result.Phase}
+		return Outcome{State: wire.SessionExited, ExitCode: result.ExitCode, CutOffCause: result.CauseCode, Phase: result.FailedPhase}
 	case err == nil:
-		o.State, o.Exit = wire.SessionExited, exit.Code
+		o.State, o.ExitCode = wire.SessionExited, exit.Code
 		if o.CutOffCause == "" && exit.Signal != "" && shim.HasMarker(dir, shim.ShutdownFile) {
 			o.CutOffCause = wire.OrderShutDown
 		}
 	case starting || state == shim.StateAlive:
 		o.State = wire.SessionRunning
-		o.HasSurvivors = shim.HasMarker(dir, shim.SurvivorsFile)
+		o.HasUnkillableProcesses = shim.HasMarker(dir, shim.SurvivorsFile)
 		o.Phase = shim.ReadPhase(dir)
 		if o.Phase == wire.PhaseDownload {
-			o.Download = shim.ReadDownloadStatus(dir, shim.ProgressFile)
+			o.DownloadProgress = shim.ReadDownloadStatus(dir, shim.ProgressFile)
 		}
 	case state == shim.StateUnknown:
 		o.State = wire.SessionUnclear
 	case shim.HasMarker(dir, shim.ShutdownFile) && !m.isUserSession(id): // the shutdown killed the session host together with the command
-		o.State, o.Exit = wire.SessionExited, exitKilled
+		o.State, o.ExitCode = wire.SessionExited, exitKilled
 		if o.CutOffCause == "" {
 			o.CutOffCause = wire.OrderShutDown
 		}
@@ -79,7 +79,7 @@ func (m *Manager) Outcome(id string) Outcome {
 // isUserSession reports whether a session is known to have no order. Only an order needs an exit code where none was recorded.
 func (m *Manager) isUserSession(id string) bool {
 	r, err := m.load(id)
-	return err == nil && r.Order == ""
+	return err == nil && r.OrderID == ""
 }
 
 // OrderWarning returns wire.OrderRecord.Warning for the session of an order that has ended.
@@ -88,8 +88,8 @@ func (m *Manager) OrderWarning(id string) string {
 	return result.Warning
 }
 
-// Downloaded returns wire.OrderRecord.Downloaded for the session of an order that has ended.
-func (m *Manager) Downloaded(id string) *wire.OrderDownload {
+// FinalDownloadStatus returns wire.OrderRecord.Downloaded for the session of an order that has ended.
+func (m *Manager) FinalDownloadStatus(id string) *wire.OrderDownload {
 	if d := shim.ReadDownloadStatus(m.dirOf(id), shim.DownloadedFile); d.SizeBytes > 0 {
 		return &d
 	}
@@ -97,20 +97,20 @@ func (m *Manager) Downloaded(id string) *wire.OrderDownload {
 }
 
 // Signal sends a signal to a session. `name` is the signal's name without SIG, such as TERM. A signal that asks a
-// program to end (see shim.EndsJob) goes to the whole job, and cuts it off with the cause wire.OrderKilled. Any other
-// signal goes to the command's process group. The error can wrap ErrNotFound, ErrEnded, ErrUnclear or ErrBadSignal.
+// program to end (see shim.IsTerminationSignal) goes to the whole job, and cuts it off with the cause wire.OrderKilled. Any other
+// signal goes to the command's process group. The error can wrap ErrNotFound, ErrEnded, ErrHostStateUnknown or ErrBadSignal.
 func (m *Manager) Signal(ctx context.Context, id, name string) error {
-	r, err := m.loadStarted(ctx, id)
+	r, err := m.awaitStartAndLoad(ctx, id)
 	if err != nil {
 		return err
 	}
 
 	switch {
-	case shim.EndsJob(name):
+	case shim.IsTerminationSignal(name):
 		if asked, err := m.requestCarrierStop(id, wire.OrderKilled, time.Now()); asked {
 			return err
 		}
-		return m.cutOff(ctx, r, wire.OrderKilled, name)
+		return m.recordCauseAndSignal(ctx, r, wire.OrderKilled, name)
 	case shim.IsUnfinished(m.dirOf(id)):
 		return fmt.Errorf("%w: a multi-phase order only accepts signals that terminate it", ErrBadSignal)
 	}
@@ -118,9 +118,9 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	return m.sendSignal(ctx, r, name)
 }
 
-// Stop carries out a request to stop an order. An unfinished session decides itself what that means, and counts the
+// StopOrder carries out a request to stop an order. An unfinished session decides itself what that means, and counts the
 // requests by the times at which they were signed. Any other session is terminated.
-func (m *Manager) Stop(ctx context.Context, id string, signedAt time.Time) error {
+func (m *Manager) StopOrder(ctx context.Context, id string, signedAt time.Time) error {
 	if asked, err := m.requestCarrierStop(id, wire.OrderStopped, signedAt); asked {
 		return err
 	}
@@ -129,35 +129,35 @@ func (m *Manager) Stop(ctx context.Context, id string, signedAt time.Time) error
 
 // Terminate ends the whole job of a session with the cause wire.OrderStopped. The job gets SIGTERM at once, and
 // SIGKILL after shim.KillAfter, even if agentd restarts in between. Terminate does not wait for the end. It has no
-// effect on a session that has ended or is being terminated. The error can wrap ErrNotFound or ErrUnclear.
+// effect on a session that has ended or is being terminated. The error can wrap ErrNotFound or ErrHostStateUnknown.
 func (m *Manager) Terminate(ctx context.Context, id string) error {
-	r, err := m.loadStarted(ctx, id)
+	r, err := m.awaitStartAndLoad(ctx, id)
 	if err != nil {
 		return err
 	}
 
-	if _, underway := m.terminating.LoadOrStore(id, struct{}{}); underway {
+	if _, underway := m.terminatingIDs.LoadOrStore(id, struct{}{}); underway {
 		return nil
 	}
 	if err := shim.CreateMarker(m.dirOf(id), shim.StopFile); err != nil {
 		m.Log.Warn("cannot record that the session must end", "session", id, "error", err)
 	}
 
-	if err := m.cutOff(ctx, r, wire.OrderStopped, "TERM"); err != nil && !errors.Is(err, ErrBadSignal) {
-		m.terminating.Delete(id)
+	if err := m.recordCauseAndSignal(ctx, r, wire.OrderStopped, "TERM"); err != nil && !errors.Is(err, ErrBadSignal) {
+		m.terminatingIDs.Delete(id)
 		if errors.Is(err, ErrEnded) {
 			return nil
 		}
 		return err
 	}
 
-	m.background.Go(func() { m.killLater(r) })
+	m.background.Go(func() { m.killAfterGrace(r) })
 	return nil
 }
 
-// cutOff records the cause and sends the signal. The cause is recorded first, because the job can end at once. The
+// recordCauseAndSignal records the cause and sends the signal. The cause is recorded first, because the job can end at once. The
 // session host records a cause too, but an older one does not.
-func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) error {
+func (m *Manager) recordCauseAndSignal(ctx context.Context, r *record, cause, signal string) error {
 	dir := m.dirOf(r.ID)
 	if m.Outcome(r.ID).State == wire.SessionExited {
 		return ErrEnded
@@ -177,8 +177,8 @@ func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) e
 	return err
 }
 
-// killLater finishes Terminate for a released session host, which does not know shim.StopFile.
-func (m *Manager) killLater(r *record) {
+// killAfterGrace finishes Terminate for a released session host, which does not know shim.StopFile.
+func (m *Manager) killAfterGrace(r *record) {
 	deadline := time.Now().Add(shim.KillAfter)
 	if st, err := os.Lstat(filepath.Join(m.dirOf(r.ID), shim.StopFile)); err == nil && st.ModTime().Before(time.Now()) {
 		deadline = time.Now().Add(time.Until(st.ModTime().Add(shim.KillAfter)))
@@ -193,13 +193,13 @@ func (m *Manager) killLater(r *record) {
 		return err == nil || refused
 	}
 
-	compat.FinishStop(compat.Job{Signal: signal, StillRuns: func() bool { return m.stillRuns(r.ID) }}, deadline)
-	m.terminating.Delete(r.ID)
+	compat.ContinueThenKill(compat.StoppingSession{Signal: signal, PollRunning: func() bool { return m.sleepAndCheckRunning(r.ID) }}, deadline)
+	m.terminatingIDs.Delete(r.ID)
 }
 
-// stillRuns waits for pollInterval, and reports whether the session may be running. It returns false if the Manager
+// sleepAndCheckRunning waits for pollInterval, and reports whether the session may be running. It returns false if the Manager
 // shuts down.
-func (m *Manager) stillRuns(id string) bool {
+func (m *Manager) sleepAndCheckRunning(id string) bool {
 	select {
 	case <-m.closedChan():
 		return false
@@ -209,32 +209,32 @@ func (m *Manager) stillRuns(id string) bool {
 	return state == wire.SessionRunning || state == wire.SessionUnclear
 }
 
-// ResumeOrders takes care of the orders' sessions that an earlier agentd has left running: it completes an interrupted
+// AdoptRunningOrders takes care of the orders' sessions that an earlier agentd has left running: it completes an interrupted
 // Terminate, and calls m.OnOrderEnded for each when it ends. Call it once, at the start.
-func (m *Manager) ResumeOrders() {
+func (m *Manager) AdoptRunningOrders() {
 	m.background.Go(func() {
 		for _, r := range m.runningOrders() {
-			m.background.Go(func() { m.resumeOrder(r) })
+			m.background.Go(func() { m.watchAdoptedOrder(r) })
 		}
 	})
 }
 
-func (m *Manager) resumeOrder(r *record) {
+func (m *Manager) watchAdoptedOrder(r *record) {
 	if shim.HasMarker(m.dirOf(r.ID), shim.StopFile) {
 		if err := m.Terminate(context.Background(), r.ID); err != nil {
 			m.Log.Warn("cannot end session", "session", r.ID, "error", err)
 		}
 	}
-	for m.stillRuns(r.ID) {
+	for m.sleepAndCheckRunning(r.ID) {
 	}
 	m.onSessionEnded(r.ID, true)
 }
 
 // onSessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
 func (m *Manager) onSessionEnded(id string, order bool) {
-	m.recordEnd(id)
+	m.logEndActivity(id)
 	if order {
-		m.cleanUpAbandoned(id)
+		m.cleanUpOrphanedOrder(id)
 	}
 	if order && m.OnOrderEnded != nil {
 		m.OnOrderEnded()
@@ -252,13 +252,13 @@ func (m *Manager) PrepareForShutdown(underway func(now time.Time) bool) {
 	}
 
 	for _, r := range running {
-		if r.Order == "" && !m.CgroupsDelegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
+		if r.OrderID == "" && !m.CgroupsDelegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
 			continue
 		}
 		if err := shim.CreateMarker(m.dirOf(r.ID), shim.ShutdownFile); err != nil {
 			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
 		}
-		if r.Order == "" {
+		if r.OrderID == "" {
 			m.background.Go(func() { m.endForShutdown(r) })
 		}
 	}
@@ -268,7 +268,7 @@ func (m *Manager) PrepareForShutdown(underway func(now time.Time) bool) {
 func (m *Manager) endForShutdown(r *record) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
-	err := m.cutOff(ctx, r, wire.OrderShutDown, "TERM")
+	err := m.recordCauseAndSignal(ctx, r, wire.OrderShutDown, "TERM")
 	if err == nil && r.PTY { // an interactive shell ignores SIGTERM
 		err = m.sendSignal(ctx, r, "HUP")
 	}
@@ -281,7 +281,7 @@ func (m *Manager) endForShutdown(r *record) {
 
 // runningOrders is like runningSessions, but only for the sessions of orders.
 func (m *Manager) runningOrders() []*record {
-	return slices.DeleteFunc(m.runningSessions(), func(r *record) bool { return r.Order == "" })
+	return slices.DeleteFunc(m.runningSessions(), func(r *record) bool { return r.OrderID == "" })
 }
 
 // runningSessions returns the records of the sessions whose session host is or may be alive.
@@ -292,7 +292,7 @@ func (m *Manager) runningSessions() (running []*record) {
 	}
 
 	for _, id := range ids {
-		if shim.StateOf(m.dirOf(id)) == shim.StateGone {
+		if shim.HostStateOf(m.dirOf(id)) == shim.StateGone {
 			continue
 		}
 		if r, err := m.load(id); err == nil {

@@ -51,7 +51,7 @@ func newAgent(t *testing.T, shimDir string) *agent {
 }
 
 func (a *agent) boot(program string) {
-	m := &Manager{Dir: filepath.Join(a.home, "sessions"), RuntimeDir: a.home, ShimPath: program, Getenv: os.Getenv,
+	m := &Manager{SessionsDir: filepath.Join(a.home, "sessions"), RuntimeDir: a.home, ShimPath: program, Getenv: os.Getenv,
 		Account: account.Account{Home: a.home}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}
 	m.OnOrderEnded = func() {
 		select {
@@ -59,7 +59,7 @@ func (a *agent) boot(program string) {
 		default:
 		}
 	}
-	m.ResumeOrders()
+	m.AdoptRunningOrders()
 	a.Manager, a.stop = m, m.Close
 }
 
@@ -67,7 +67,7 @@ func (a *agent) start(o Order, argv ...string) string {
 	a.t.Helper()
 	id := wire.NewSessionID()
 	o.ID = "order"
-	if err := a.CreateForOrder(a.t.Context(), wire.SessionRequest{ID: id, Argv: argv, Stdin: len(o.Input) > 0}, o); err != nil {
+	if err := a.CreateForOrder(a.t.Context(), wire.SessionRequest{ID: id, Argv: argv, Stdin: len(o.Stdin) > 0}, o); err != nil {
 		a.t.Fatal(err)
 	}
 	return id
@@ -100,7 +100,7 @@ func (a *agent) outcome(id string) Outcome {
 
 func (a *agent) want(id string, exit int, cause string) {
 	a.t.Helper()
-	if got := a.outcome(id); got != (Outcome{State: wire.SessionExited, Exit: exit, CutOffCause: cause}) {
+	if got := a.outcome(id); got != (Outcome{State: wire.SessionExited, ExitCode: exit, CutOffCause: cause}) {
 		a.t.Errorf("got %+v, want the exit code %d and the cause %q", got, exit, cause)
 	}
 }
@@ -169,7 +169,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	// kill sends a signal to the session host and then to the command, as the system does.
 	kill := func(a *agent, id string, sig syscall.Signal) {
 		s, err := a.Get(t.Context(), id)
-		host, hostErr := shim.PID(a.dirOf(id))
+		host, hostErr := shim.ReadHostPID(a.dirOf(id))
 		if err != nil || hostErr != nil || s.PID <= 1 {
 			t.Fatalf("Get: got %+v, error %v, error %v; want no error and PID above 1", s, err, hostErr)
 		}
@@ -207,8 +207,8 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 func TestRepairStartsBesideAloneOrder(t *testing.T) {
 	t.Parallel()
 	a := newAgent(t, programs.Dir(t, "agentd-shim"))
-	a.start(Order{Alone: true}, "sleep", "1000")
-	a.want(a.start(Order{Repair: true, Alone: true}, "true"), 0, "")
+	a.start(Order{RunsAlone: true}, "sleep", "1000")
+	a.want(a.start(Order{Repair: true, RunsAlone: true}, "true"), 0, "")
 	_, err := a.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
 	if _, refused := errors.AsType[*ExclusiveOrderError](err); !refused {
 		t.Errorf("after the repair, another session starts beside the order: %v", err)
@@ -232,7 +232,7 @@ func TestScriptRunsWithItsInterpreter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newAgent(t, programs.Dir(t, "agentd-shim"))
-			id := a.start(Order{Script: []byte(c.script), Input: []byte("input")}, "dir/up.sh", "one")
+			id := a.start(Order{Script: []byte(c.script), Stdin: []byte("input")}, "dir/up.sh", "one")
 			a.want(id, c.exit, "")
 			s, err := a.Get(t.Context(), id)
 			if err != nil || !strings.Contains(s.Exit.Error, c.words) || strings.Join(s.Argv, " ") != "dir/up.sh one" {

@@ -46,14 +46,14 @@ func (m *Manager) launchHost() (*sessionHost, error) {
 		return nil, fmt.Errorf("cannot start session host: %w", err)
 	}
 
-	m.children.add(cmd.Process.Pid)
-	cmd.Process.Release() // no Wait here, because the session host can outlive agentd; see Reap
+	m.hostPIDs.add(cmd.Process.Pid)
+	cmd.Process.Release() // no Wait here, because the session host can outlive agentd; see ReapHostsLoop
 	return &sessionHost{inW, ready}, nil
 }
 
-// configure sends the configuration of a session to the session host. The session host starts
+// sendConfig sends the configuration of a session to the session host. The session host starts
 // nothing unless it receives the whole configuration.
-func (h *sessionHost) configure(config []byte, deadline time.Time) error {
+func (h *sessionHost) sendConfig(config []byte, deadline time.Time) error {
 	h.configPipe.SetWriteDeadline(deadline)
 	if _, err := h.configPipe.Write(append(config, '\n')); err != nil {
 		return fmt.Errorf("cannot configure session host: %w", err)
@@ -84,13 +84,13 @@ const (
 // hostPool is the pool of reusable session hosts. Those in `idle` are idle. Each one in `busy` is running a
 // session, and a goroutine waits for that session to end.
 type hostPool struct {
-	mu        sync.Mutex
-	idle      []*sessionHost
-	busy      map[*sessionHost]struct{}
-	starting  bool // PrestartHost is starting a session host
-	closed    bool
-	idleTimer *time.Timer
-	wg        sync.WaitGroup
+	mu          sync.Mutex
+	idle        []*sessionHost
+	busy        map[*sessionHost]struct{}
+	prestarting bool // PrestartHost is starting a session host
+	closed      bool
+	idleTimer   *time.Timer
+	wg          sync.WaitGroup
 }
 
 // takeIdle removes and returns the most recently used idle session host, or nil if none is idle.
@@ -113,31 +113,31 @@ func (m *Manager) PrestartHost() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.closed || s.starting || len(s.idle) > 0 {
+	if s.closed || s.prestarting || len(s.idle) > 0 {
 		return
 	}
 
-	s.starting = true
+	s.prestarting = true
 	s.wg.Go(func() {
 		h, err := m.launchHost()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 
-		s.starting = false
+		s.prestarting = false
 		switch {
 		case err != nil: // nothing to do: the next request will fail with the same error
 		case s.closed:
 			h.close()
 		default:
 			s.idle = append(s.idle, h)
-			s.postponeExpiry()
+			s.resetIdleTimer()
 		}
 	})
 }
 
-// track waits in the background until h's session has ended. Then it calls ended() and keeps h for the next
+// reuseWhenDone waits in the background until h's session has ended. Then it calls ended() and keeps h for the next
 // session.
-func (s *hostPool) track(h *sessionHost, ended func()) {
+func (s *hostPool) reuseWhenDone(h *sessionHost, ended func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -151,7 +151,7 @@ func (s *hostPool) track(h *sessionHost, ended func()) {
 	}
 
 	s.busy[h] = struct{}{}
-	s.postponeExpiry()
+	s.resetIdleTimer()
 	s.wg.Go(func() {
 		ok := h.waitIdle()
 		ended()
@@ -163,12 +163,12 @@ func (s *hostPool) track(h *sessionHost, ended func()) {
 			return
 		}
 		s.idle = append(s.idle, h)
-		s.postponeExpiry()
+		s.resetIdleTimer()
 	})
 }
 
-// postponeExpiry restarts the timer that shuts down idle session hosts. The caller holds the mutex.
-func (s *hostPool) postponeExpiry() {
+// resetIdleTimer restarts the timer that shuts down idle session hosts. The caller holds the mutex.
+func (s *hostPool) resetIdleTimer() {
 	if s.idleTimer == nil {
 		s.idleTimer = time.AfterFunc(idleHostLifetime, s.closeIdle)
 	} else {

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Leftovers returns the directories of those ended sessions in `sessions` that still have the files of their order. The
+// DirsWithLeftoverFiles returns the directories of those ended sessions in `sessions` that still have the files of their order. The
 // session host leaves mount points, and what belongs to other accounts.
-func Leftovers(sessions string) (dirs []string) {
+func DirsWithLeftoverFiles(sessions string) (dirs []string) {
 	entries, _ := os.ReadDir(sessions) // Sweep logs this error
 	for _, entry := range entries {
 		dir := filepath.Join(sessions, entry.Name())
@@ -27,10 +27,10 @@ func Leftovers(sessions string) (dirs []string) {
 	return dirs
 }
 
-// RemoveLeftovers tries again to remove the files of Leftovers. The error says what stays.
+// RemoveLeftovers tries again to remove the files of DirsWithLeftoverFiles. The error says what stays.
 func RemoveLeftovers(sessions string) error {
 	var errs []error
-	for _, dir := range Leftovers(sessions) {
+	for _, dir := range DirsWithLeftoverFiles(sessions) {
 		errs = append(errs, shim.RemoveWorkFiles(dir))
 	}
 	return errors.Join(errs...)

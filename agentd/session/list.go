@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxQueries is how many session hosts List queries concurrently.
-const maxQueries = 16
+// maxConcurrentQueries is how many session hosts List queries concurrently.
+const maxConcurrentQueries = 16
 
 // exitedEntry is the cached description of an ended session. It is valid as long as the session's exit file is
 // unchanged, because the session host writes that file last and only once.
@@ -37,10 +37,10 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	ended := make(map[string]*exitedEntry, len(ids))
 	out := make([]wire.Session, len(ids))
 	machine := m.MachineID()
-	caller := m.callerName(ctx)
+	caller := m.callingUserName(ctx)
 	var wg sync.WaitGroup
 
-	gate := make(chan struct{}, maxQueries)
+	gate := make(chan struct{}, maxConcurrentQueries)
 	for i, id := range ids {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
 			ended[id], out[i] = e, e.session

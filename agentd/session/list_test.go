@@ -15,9 +15,9 @@ import (
 
 func TestListShowsNoOutdatedSessions(t *testing.T) {
 	machine := "first"
-	m := &Manager{Dir: t.TempDir(), MachineID: func() string { return machine }}
+	m := &Manager{SessionsDir: t.TempDir(), MachineID: func() string { return machine }}
 	id := wire.NewSessionID()
-	dir := filepath.Join(m.Dir, id)
+	dir := filepath.Join(m.SessionsDir, id)
 
 	end := func(code int) {
 		t.Helper()
@@ -56,10 +56,10 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 }
 
 func TestNameBelongsToOnePerson(t *testing.T) {
-	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir(), MachineID: func() string { return "" }}
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir(), MachineID: func() string { return "" }}
 	id := wire.NewSessionID()
-	m.reserveID(id)
-	if _, err := m.makeDirIn(m.Dir, record{ID: id, Name: "api", By: wire.Actor{Name: "dana"}}); err != nil {
+	m.markStarting(id)
+	if _, err := m.makeDirIn(m.SessionsDir, record{ID: id, Name: "api", StartedBy: wire.Actor{Name: "dana"}}); err != nil {
 		t.Fatal(err)
 	}
 	for person, want := range map[string]error{"dana": ErrNameTaken, "mo": nil, "": nil} {

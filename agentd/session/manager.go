@@ -48,26 +48,26 @@ const (
 	maxRunning         = 256
 
 	// Retention limits for ended sessions: count for each rank, age, and total size in bytes.
-	keepEnded = 100
-	keepAge   = 7 * 24 * time.Hour
-	keepBytes = 512 << 20
+	maxEndedPerRank = 100
+	maxEndedAge     = 7 * 24 * time.Hour
+	maxEndedBytes   = 512 << 20
 )
 
 // Manager manages the sessions in one data directory. It is safe for concurrent use.
 type Manager struct {
-	Dir        string // DATA/sessions
-	RuntimeDir string // the runtime directory, which contains the session hosts' sockets
-	ShimPath   string // absolute path of agentd-shim
-	Account    account.Account
-	Getenv     func(string) string
-	Umask      int // umask of the account, which can differ from agentd's own
+	SessionsDir string // DATA/sessions
+	RuntimeDir  string // the runtime directory, which contains the session hosts' sockets
+	ShimPath    string // absolute path of agentd-shim
+	Account     account.Account
+	Getenv      func(string) string
+	Umask       int // umask of the account, which can differ from agentd's own
 	// CgroupsDelegated means that agentd runs as a systemd service and may create cgroups below its own.
 	CgroupsDelegated  bool
 	Hostname          string
 	MachineID         func() string
 	Log               hclog.Logger
-	Activity          *activitylog.Record // can be nil
-	OnUsabilityChange func()              // called when the result of UnusableBlocker has changed
+	Activity          *activitylog.Recorder // can be nil
+	OnUsabilityChange func()                // called when the result of UnusableBlocker has changed
 	// OnStarted, if it is not nil, is called after a session has started. It must not block.
 	OnStarted func()
 	// OnOrderEnded, if it is not nil, is called after the session of an order has ended. It must not block.
@@ -75,67 +75,67 @@ type Manager struct {
 	// MustDelayContinuation, if it is not nil, reports whether unfinished sessions must wait before they continue.
 	MustDelayContinuation func() bool
 
-	notices *notices // nil before the first CountNamed
+	noticeTally *noticeTally // nil before the first CountNeedingAttention
 
-	mu               sync.Mutex
-	starting         map[string]bool
-	lastStartFailure atomic.Pointer[startFailure] // set if the most recent session failed to start
-	shimCheck        shimCheck
-	hosts            hostPool
-	maybeAlive       map[string]struct{} // the IDs of the sessions that may still be running
-	loadedEarlier    bool                // true once maybeAlive includes the sessions from before agentd started
-	exclusive        *exclusiveOrder     // the session of an order that excludes all other sessions, or nil
-	children         childSet
-	limits           login.Limits
-	exitedByID       atomic.Pointer[map[string]*exitedEntry] // List's cache of ended sessions, by ID; copy-on-write
+	mu                sync.Mutex
+	startingIDs       map[string]bool
+	lastStartFailure  atomic.Pointer[startFailure] // set if the most recent session failed to start
+	shimBaseline      shimBaseline
+	hosts             hostPool
+	maybeAliveIDs     map[string]struct{} // the IDs of the sessions that may still be running
+	preexistingLoaded bool                // true once maybeAliveIDs includes the sessions from before agentd started
+	exclusiveOrder    *exclusiveOrder     // the session of an order that excludes all other sessions, or nil
+	hostPIDs          unreapedHosts
+	resourceLimits    login.LimitComparer
+	exitedByID        atomic.Pointer[map[string]*exitedEntry] // List's cache of ended sessions, by ID; copy-on-write
 
-	namedStartMu sync.Mutex // held while a session with a name starts
-	terminating  sync.Map   // its keys are the IDs of the sessions that Terminate is ending
+	namedStartMu   sync.Mutex // held while a session with a name starts
+	terminatingIDs sync.Map   // its keys are the IDs of the sessions that Terminate is ending
 
 	cgroupsOnce     sync.Once
 	cgroupParentDir string // see cgroupParent
 
-	reserveOnce sync.Once
-	hasReserve  atomic.Bool // see usesReserve
+	fallbackDirCheck  sync.Once
+	fallbackDirExists atomic.Bool // see mayHaveFallbackSessions
 
-	sweeping    atomic.Bool
-	lastSweepAt atomic.Int64 // when the last sweep began, Unix nanoseconds
-	background  sync.WaitGroup
-	closed      chan struct{} // see closedChan
+	sweepPending atomic.Bool
+	lastSweepAt  atomic.Int64 // when the last sweep began, Unix nanoseconds
+	background   sync.WaitGroup
+	closed       chan struct{} // see closedChan
 }
 
 // record is the content of the file "record" in a session's directory. It never contains the
 // environment or the input of the command. Older agents ignore unknown fields.
 type record struct {
-	ID              string     `json:"id"`
-	Argv0           string     `json:"argv0"`
-	Argv            []string   `json:"argv,omitempty"` // see truncateArgv
-	ArgvCut         bool       `json:"argv_cut,omitempty"`
-	Workspace       string     `json:"workspace,omitempty"`
-	StartedAt       wire.Time  `json:"started_at"`
-	PTY             bool       `json:"pty"`
-	Socket          string     `json:"socket"`
-	Token           string     `json:"token"`
-	AcceptsHandover bool       `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
-	Order           string     `json:"order,omitempty"` // the ID of the order that started the session
-	Alone           bool       `json:"alone,omitempty"` // see Order.Alone
-	Relay           *Relay     `json:"meeting,omitempty"`
-	By              wire.Actor `json:"by,omitzero"`
-	Name            string     `json:"name,omitempty"`
-	HangUp          bool       `json:"hang_up,omitempty"`
-	MarksRead       bool       `json:"marks_read,omitempty"` // the session host creates shim.ReadMarkFile; older ones do not
+	ID                 string     `json:"id"`
+	Argv0              string     `json:"argv0"`
+	Argv               []string   `json:"argv,omitempty"` // see truncateArgv
+	ArgvCut            bool       `json:"argv_cut,omitempty"`
+	Workspace          string     `json:"workspace,omitempty"`
+	StartedAt          wire.Time  `json:"started_at"`
+	PTY                bool       `json:"pty"`
+	HostSocket         string     `json:"socket"`
+	HostToken          string     `json:"token"`
+	AcceptsHandover    bool       `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
+	OrderID            string     `json:"order,omitempty"` // the ID of the order that started the session
+	RunsAlone          bool       `json:"alone,omitempty"` // see OrderID.Alone
+	Relay              *Relay     `json:"meeting,omitempty"`
+	StartedBy          wire.Actor `json:"by,omitzero"`
+	Name               string     `json:"name,omitempty"`
+	HangUpOnDisconnect bool       `json:"hang_up,omitempty"`
+	HostMarksRead      bool       `json:"marks_read,omitempty"` // the session host creates shim.ReadMarkFile; older ones do not
 
 	extraFiles map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
 
 // Manager's methods return these errors, possibly wrapped. The API maps them to error codes.
 var (
-	ErrNotFound  = errors.New("no such session")
-	ErrUnclear   = errors.New("cannot tell whether the session host is alive")
-	ErrEnded     = errors.New("the session has ended")
-	ErrNameTaken = errors.New("you already have a running session with this name")
-	ErrBadSignal = errors.New("bad signal")
-	ErrTooMany   = fmt.Errorf("too many running sessions (limit %d)", maxRunning)
+	ErrNotFound         = errors.New("no such session")
+	ErrHostStateUnknown = errors.New("cannot tell whether the session host is alive")
+	ErrEnded            = errors.New("the session has ended")
+	ErrNameTaken        = errors.New("you already have a running session with this name")
+	ErrBadSignal        = errors.New("bad signal")
+	ErrTooMany          = fmt.Errorf("too many running sessions (limit %d)", maxRunning)
 )
 
 // load reads a session's record.
@@ -168,25 +168,25 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	}
 	s := m.describe(ctx, r)
 	o := m.Outcome(id)
-	s.CutOffReason, s.HasSurvivors = o.CutOffCause, o.HasSurvivors && s.State == wire.SessionRunning
-	s.OwnedByCaller = belongsTo(s, m.callerName(ctx))
+	s.CutOffReason, s.HasSurvivors = o.CutOffCause, o.HasUnkillableProcesses && s.State == wire.SessionRunning
+	s.OwnedByCaller = belongsTo(s, m.callingUserName(ctx))
 	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
-	s.Unread = r.MarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
+	s.Unread = r.HostMarksRead && hasEnded && s.CutOffReason != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
 	return s, nil
 }
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.MachineID(), Host: m.Hostname, Workspace: r.Workspace,
-		By: r.By, Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+		By: r.StartedBy, Order: r.OrderID, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	s.Name = r.Name
-	s.HangUp = r.HangUp
+	s.HangUp = r.HangUpOnDisconnect
 	if r.Relay != nil {
 		s.Person = r.Relay.Person
 	}
 
 	if e, err := shim.ReadExit(dir); err == nil {
-		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
+		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.LostBytes
 		s.UptimeS = e.At.Sub(r.StartedAt.Time).Seconds()
 		return s
 	}
@@ -202,7 +202,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 		s.State = wire.SessionStarting
 	case state == shim.StateGone:
 		if e, err := shim.ReadExit(dir); err == nil { // the session ended after the first ReadExit
-			s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
+			s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.LostBytes
 			break
 		}
 		s.State, s.UptimeS = wire.SessionGone, 0
@@ -233,8 +233,8 @@ func (m *Manager) RunningCount() int { return m.countRunning(nil) }
 // session is not examined again, so old sessions do not slow down the count.
 func (m *Manager) countRunning(starting map[string]bool) int {
 	m.mu.Lock()
-	m.loadEarlier()
-	ids := slices.Collect(maps.Keys(m.maybeAlive))
+	m.loadPreexisting()
+	ids := slices.Collect(maps.Keys(m.maybeAliveIDs))
 	m.mu.Unlock()
 
 	n := 0
@@ -245,8 +245,8 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 			n++
 		default:
 			m.mu.Lock()
-			if !m.starting[id] {
-				delete(m.maybeAlive, id)
+			if !m.startingIDs[id] {
+				delete(m.maybeAliveIDs, id)
 			}
 			m.mu.Unlock()
 		}
@@ -255,21 +255,21 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	return n
 }
 
-// loadEarlier adds the sessions from before agentd started to m.maybeAlive. If listing them fails, the next call
+// loadPreexisting adds the sessions from before agentd started to m.maybeAliveIDs. If listing them fails, the next call
 // tries again. The caller holds the mutex.
-func (m *Manager) loadEarlier() {
-	if m.maybeAlive == nil {
-		m.maybeAlive = map[string]struct{}{}
+func (m *Manager) loadPreexisting() {
+	if m.maybeAliveIDs == nil {
+		m.maybeAliveIDs = map[string]struct{}{}
 	}
-	if m.loadedEarlier {
+	if m.preexistingLoaded {
 		return
 	}
 
 	ids, err := m.ids()
-	m.loadedEarlier = err == nil
+	m.preexistingLoaded = err == nil
 	for _, id := range ids {
-		m.maybeAlive[id] = struct{}{}
-		m.adoptEarlier(id)
+		m.maybeAliveIDs[id] = struct{}{}
+		m.classifyPreexisting(id)
 	}
 }
 

@@ -30,11 +30,11 @@ func newManager(t *testing.T, script string) *Manager {
 		t.Fatal(err)
 	}
 
-	m := &Manager{Dir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: program, Getenv: func(string) string { return "" },
+	m := &Manager{SessionsDir: filepath.Join(dir, "sessions"), RuntimeDir: dir, ShimPath: program, Getenv: func(string) string { return "" },
 		Account: account.Account{Home: "/"}, MachineID: func() string { return "" }, Log: hclog.NewNullLogger()}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	go func() { defer close(done); m.Reap(ctx) }()
+	go func() { defer close(done); m.ReapHostsLoop(ctx) }()
 	t.Cleanup(func() {
 		m.Close()
 		cancel()
@@ -51,15 +51,15 @@ func TestSessionMovesToReserveIfQuotaEndsDuringStart(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	id, err := m.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
-	if left, _ := os.ReadDir(m.Dir); err != nil || !m.inReserve(m.dirOf(id)) || len(left) > 0 {
+	if left, _ := os.ReadDir(m.SessionsDir); err != nil || !m.isInFallback(m.dirOf(id)) || len(left) > 0 {
 		t.Errorf("error %v, directory %s, left on the disk: %v", err, m.dirOf(id), left)
 	}
 }
 
 // If the first attempt to list the sessions fails, a later call of RunningCount lists them.
 func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
-	m := &Manager{Dir: filepath.Join(t.TempDir(), "sessions")}
-	if err := os.WriteFile(m.Dir, nil, 0o600); err != nil { // a file in place of the directory, so that listing fails
+	m := &Manager{SessionsDir: filepath.Join(t.TempDir(), "sessions")}
+	if err := os.WriteFile(m.SessionsDir, nil, 0o600); err != nil { // a file in place of the directory, so that listing fails
 		t.Fatal(err)
 	}
 
@@ -67,8 +67,8 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 		t.Fatalf("Running: got %v, want 0", n)
 	}
 
-	dir := filepath.Join(m.Dir, wire.NewSessionID())
-	if err := errors.Join(os.Remove(m.Dir), os.MkdirAll(dir, 0o700)); err != nil {
+	dir := filepath.Join(m.SessionsDir, wire.NewSessionID())
+	if err := errors.Join(os.Remove(m.SessionsDir), os.MkdirAll(dir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -118,7 +118,7 @@ func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 		t.Fatalf("Create: got error %v, %+v, %v; want a canceled context but no failure", err, f, ctx.Err())
 	}
 
-	if _, err := os.Stat(filepath.Join(m.Dir, id, recordFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(m.SessionsDir, id, recordFile)); err != nil {
 		t.Error(err)
 	}
 }
@@ -138,7 +138,7 @@ func TestConcurrentRequestsForOneIDStartOneSession(t *testing.T) { // R34
 		}
 
 		wg.Wait()
-		if b, err := os.ReadFile(filepath.Join(m.Dir, id, "started")); string(b) != "\n" {
+		if b, err := os.ReadFile(filepath.Join(m.SessionsDir, id, "started")); string(b) != "\n" {
 			t.Fatalf("record of starts: got %q, error %v; want exactly one", b, err)
 		}
 	}
@@ -154,10 +154,10 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 	id := wire.NewSessionID()
 	for range 2 {
 		_, err := m.Create(t.Context(), wire.SessionRequest{ID: id, Argv: []string{"true"}})
-		if err == nil || errors.Is(err, ErrUnclear) || m.UnusableBlocker() == nil {
+		if err == nil || errors.Is(err, ErrHostStateUnknown) || m.UnusableBlocker() == nil {
 			t.Fatal("the session host reported an error:", err)
 		}
-		if left, err := os.ReadDir(m.Dir); len(left) > 0 || err != nil {
+		if left, err := os.ReadDir(m.SessionsDir); len(left) > 0 || err != nil {
 			t.Fatalf("os.ReadDir(m.Dir): got left %v, error %v; want empty left and no error", left, err)
 		}
 	}
@@ -176,11 +176,11 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 	tier.NeedLinux(t) // the script uses flock(1)
 	m := newManager(t, `dir=${c#*'"dir":"'}; dir=${dir%%'"'*}; exec 9>"$dir/lock"; flock 9; echo $$ >"$dir/pid"; printf '%s' -late >&3; exec sleep 1000 3>&-`)
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Argv: []string{"true"}}
-	if _, err := m.Create(t.Context(), req); !errors.Is(err, ErrUnclear) {
+	if _, err := m.Create(t.Context(), req); !errors.Is(err, ErrHostStateUnknown) {
 		t.Fatalf("Create: got %v, want ErrUnclear", err)
 	}
 	t.Cleanup(func() {
-		b, _ := os.ReadFile(filepath.Join(m.Dir, req.ID, "pid"))
+		b, _ := os.ReadFile(filepath.Join(m.SessionsDir, req.ID, "pid"))
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && pid > 1 {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}

@@ -11,11 +11,11 @@ import (
 // A person has at most one running session with each name. Names keep colleagues on one account from mixing up their
 // sessions. They are not access control: everybody can reach any session by its ID.
 
-// callerName returns the person who makes a request. At a relay, that is the name of the person's login, as it is over SSH, so
+// callingUserName returns the person who makes a request. At a relay, that is the name of the person's login, as it is over SSH, so
 // both paths find the same sessions.
-func (m *Manager) callerName(ctx context.Context) string {
+func (m *Manager) callingUserName(ctx context.Context) string {
 	name := activitylog.ActorOf(ctx).Name
-	if r, err := m.load(RelayOf(ctx)); err == nil && r.Relay != nil {
+	if r, err := m.load(RelaySessionID(ctx)); err == nil && r.Relay != nil {
 		return cmp.Or(r.Relay.Person, name)
 	}
 	return name

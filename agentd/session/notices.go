@@ -21,15 +21,15 @@ const (
 	maxNoticesFile = 64 << 10
 )
 
-// notices is the content of noticesFile. It is stored so that a restart neither lowers the total nor counts a session again.
-type notices struct {
-	Total   uint64   `json:"total"`
-	Counted []string `json:"counted"` // the sessions that need their user, each with its reason
+// noticeTally is the content of noticesFile. It is stored so that a restart neither lowers the total nor counts a session again.
+type noticeTally struct {
+	Total           uint64   `json:"total"`
+	CountedSessions []string `json:"counted"` // the sessions that need their user, each with its reason
 }
 
-// CountNamed counts the named sessions of all users that are waiting or unread. Of a user's sessions with one name, only the
+// CountNeedingAttention counts the named sessions of all users that are waiting or unread. Of a user's sessions with one name, only the
 // latest counts, because the name leads to no other. `total` is wire.FactSessionNotices. Calls must not overlap.
-func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts, total uint64) {
+func (m *Manager) CountNeedingAttention(ctx context.Context) (counts wire.SessionCounts, total uint64) {
 	all, _ := m.List(ctx) // the readiness probe reports an unreadable directory
 	seen := map[[2]string]bool{}
 	var current []string
@@ -49,30 +49,30 @@ func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts, to
 		seen[key] = true
 	}
 
-	return counts, m.countNotices(current)
+	return counts, m.updateNoticeTotal(current)
 }
 
-// countNotices adds the new entries to the total, and returns it.
-func (m *Manager) countNotices(current []string) uint64 {
-	path := filepath.Join(filepath.Dir(m.Dir), noticesFile)
-	if m.notices == nil {
-		m.notices = new(notices)
+// updateNoticeTotal adds the new entries to the total, and returns it.
+func (m *Manager) updateNoticeTotal(current []string) uint64 {
+	path := filepath.Join(filepath.Dir(m.SessionsDir), noticesFile)
+	if m.noticeTally == nil {
+		m.noticeTally = new(noticeTally)
 		content, _ := durable.ReadPrivate(path, maxNoticesFile)
-		json.Unmarshal(content, m.notices) // a missing or damaged file starts a new total
+		json.Unmarshal(content, m.noticeTally) // a missing or damaged file starts a new total
 	}
 
-	n := m.notices
-	if slices.Equal(current, n.Counted) {
+	n := m.noticeTally
+	if slices.Equal(current, n.CountedSessions) {
 		return n.Total
 	}
 
 	for _, entry := range current {
-		if !slices.Contains(n.Counted, entry) {
+		if !slices.Contains(n.CountedSessions, entry) {
 			n.Total++
 		}
 	}
 
-	n.Counted = current
+	n.CountedSessions = current
 	content, _ := json.Marshal(n) // it contains only numbers and strings
 	if err := durable.WriteFile(path, content, 0o600); err != nil {
 		m.Log.Warn("cannot record which sessions were reported; a restart may repeat a notification", "error", err)

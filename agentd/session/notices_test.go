@@ -18,8 +18,8 @@ func TestNoticesOnlyIncrease(t *testing.T) {
 		{"answered", "", 2},
 		{"both ask again", "a b", 4},
 	} {
-		restarted := &Manager{Dir: dir}
-		if got := restarted.countNotices(strings.Fields(step.current)); got != step.want {
+		restarted := &Manager{SessionsDir: dir}
+		if got := restarted.updateNoticeTotal(strings.Fields(step.current)); got != step.want {
 			t.Errorf("%s: the total is %d, want %d", step.name, got, step.want)
 		}
 	}

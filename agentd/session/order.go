@@ -15,10 +15,10 @@ import (
 // Order holds the extra settings, beyond wire.SessionRequest, for a session that runs an order.
 type Order struct {
 	ID      string
-	Input   []byte        // the command's standard input; requires wire.SessionRequest.Stdin
+	Stdin   []byte        // the command's standard input; requires wire.SessionRequest.Stdin
 	Timeout time.Duration // the command's time limit, or 0 for no limit
-	// Alone means that no other session is allowed to run at the same time.
-	Alone bool
+	// RunsAlone means that no other session is allowed to run at the same time.
+	RunsAlone bool
 	// Repair lets the session start beside an order that runs alone, and beyond the limit of sessions. It overrides
 	// Alone.
 	Repair bool
@@ -41,15 +41,15 @@ type Order struct {
 // ExclusiveOrderError means that a session cannot start because an order needs exclusive use of the machine. Either such
 // an order is already running, or it is trying to start while other sessions run.
 type ExclusiveOrderError struct {
-	Order string // the order that must run alone
+	OrderID string // the order that must run alone
 }
 
 func (e *ExclusiveOrderError) Error() string {
-	return fmt.Sprintf("cannot start now: order %s needs exclusive use of this machine", e.Order)
+	return fmt.Sprintf("cannot start now: order %s needs exclusive use of this machine", e.OrderID)
 }
 
 // exclusiveOrder identifies an order that needs exclusive use of the machine, and that order's session.
-type exclusiveOrder struct{ session, order string }
+type exclusiveOrder struct{ sessionID, orderID string }
 
 // CreateForOrder is like Create, but starts the session of an order. If the order must run alone and other
 // sessions are running, it returns an ExclusiveOrderError.
@@ -58,8 +58,8 @@ func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o
 	return err
 }
 
-// admitSession returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
-func (m *Manager) admitSession(id string, o Order, besideOrder bool, starting map[string]bool) error {
+// checkCanStart returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
+func (m *Manager) checkCanStart(id string, o Order, besideOrder bool, starting map[string]bool) error {
 	if o.Repair {
 		return nil
 	}
@@ -69,71 +69,71 @@ func (m *Manager) admitSession(id string, o Order, besideOrder bool, starting ma
 	if besideOrder {
 		return nil
 	}
-	return m.checkExclusive(id, o)
+	return m.checkOrClaimExclusive(id, o)
 }
 
-// checkExclusive returns an ExclusiveOrderError if the new session `id` cannot start because either it or a running session
+// checkOrClaimExclusive returns an ExclusiveOrderError if the new session `id` cannot start because either it or a running session
 // must run alone. The caller has already added the new session to m.starting.
-func (m *Manager) checkExclusive(id string, o Order) error {
+func (m *Manager) checkOrClaimExclusive(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if a := m.exclusive; a != nil && a.session != id {
+	if a := m.exclusiveOrder; a != nil && a.sessionID != id {
 		// The order stops excluding other sessions once its exit record exists, even if its session host is still
 		// alive, because from then on the order is reported as ended.
-		dir := m.dirOf(a.session)
-		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || stateOf(dir) != shim.StateGone) {
-			return &ExclusiveOrderError{a.order}
+		dir := m.dirOf(a.sessionID)
+		if _, err := shim.ReadExit(dir); err != nil && (m.startingIDs[a.sessionID] || stateOf(dir) != shim.StateGone) {
+			return &ExclusiveOrderError{a.orderID}
 		}
-		m.exclusive = nil
+		m.exclusiveOrder = nil
 	}
 
-	if !o.Alone {
+	if !o.RunsAlone {
 		return nil
 	}
 
 	// Set m.exclusive first, and then count the other sessions. A session that starts at the same time
 	// therefore either sees m.exclusive and gives up, or is counted here.
-	m.exclusive = &exclusiveOrder{id, o.ID}
-	others := maps.Clone(m.starting)
+	m.exclusiveOrder = &exclusiveOrder{id, o.ID}
+	others := maps.Clone(m.startingIDs)
 	delete(others, id)
 	m.mu.Unlock()
 
 	running := len(others) + m.countRunning(others)
 	m.mu.Lock()
 	if running > 0 {
-		m.exclusive = nil
+		m.exclusiveOrder = nil
 		return &ExclusiveOrderError{o.ID}
 	}
 
 	return nil
 }
 
-// adoptEarlier looks at a session that existed before this process started, and may still be running. It sets m.exclusive
+// classifyPreexisting looks at a session that existed before this process started, and may still be running. It sets m.exclusive
 // if the session must run alone, and does not count a relay. The caller holds the mutex.
-func (m *Manager) adoptEarlier(id string) {
+func (m *Manager) classifyPreexisting(id string) {
 	if stateOf(m.dirOf(id)) == shim.StateGone {
 		return
 	}
 	switch r, err := m.load(id); {
 	case err != nil:
-	case r.Alone:
-		m.exclusive = &exclusiveOrder{id, r.Order}
-	case r.holdsRelay():
-		delete(m.maybeAlive, id)
+	case r.RunsAlone:
+		m.exclusiveOrder = &exclusiveOrder{id, r.OrderID}
+	case r.isRelayProcess():
+		delete(m.maybeAliveIDs, id)
 	}
 }
 
 // IsIdle reports whether no session is running or starting.
 func (m *Manager) IsIdle() bool {
 	m.mu.Lock()
-	starting := len(m.starting)
+	starting := len(m.startingIDs)
 	m.mu.Unlock()
 	return starting == 0 && m.RunningCount() == 0
 }
 
-// UploadDirs returns the directories of the sessions that have a shim.UploadFile, by their IDs.
-func (m *Manager) UploadDirs() map[string]string {
+// PendingUploadDirs returns the directories of the sessions that have a shim.UploadFile, by their IDs.
+func (m *Manager) PendingUploadDirs() map[string]string {
 	ids, err := m.ids()
 	if err != nil {
 		m.Log.Warn("cannot find the output that waits for an upload", "error", err)
@@ -164,7 +164,7 @@ func (m *Manager) OrderOutput(order string) (*outputspool.Reader, error) {
 	var latest *record
 	for _, id := range ids {
 		r, err := m.load(id)
-		if err == nil && r.Order == order && (latest == nil || r.StartedAt.After(latest.StartedAt.Time)) {
+		if err == nil && r.OrderID == order && (latest == nil || r.StartedAt.After(latest.StartedAt.Time)) {
 			latest = r
 		}
 	}

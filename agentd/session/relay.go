@@ -10,44 +10,44 @@ import (
 
 // Relay says to which relay a session belongs. The relay itself is a session too, but does not count as running.
 type Relay struct {
-	Session string `json:"session"` // the session that holds the relay
-	Signer  string `json:"signer"`  // the fingerprint of the key that has asked for it
-	Person  string `json:"person"`  // see wire.Session.Person
+	HolderSessionID   string `json:"session"` // the session that holds the relay
+	SignerFingerprint string `json:"signer"`  // the fingerprint of the key that has asked for it
+	Person            string `json:"person"`  // see wire.Session.Person
 }
 
 type relayKey struct{}
 
-// WithRelay returns a context with which Create starts sessions of the relay that the session `id` holds. If id is "",
+// WithRelaySessionID returns a context with which Create starts sessions of the relay that the session `id` holds. If id is "",
 // they belong to no relay.
-func WithRelay(ctx context.Context, id string) context.Context {
+func WithRelaySessionID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, relayKey{}, id)
 }
 
-// RelayOf returns the ID that WithRelay has stored, or "".
-func RelayOf(ctx context.Context) string {
+// RelaySessionID returns the ID that WithRelaySessionID has stored, or "".
+func RelaySessionID(ctx context.Context) string {
 	id, _ := ctx.Value(relayKey{}).(string)
 	return id
 }
 
 // relayFor returns the relay of a new session, or nil.
 func (m *Manager) relayFor(ctx context.Context, o Order) (*Relay, error) {
-	id := RelayOf(ctx)
+	id := RelaySessionID(ctx)
 	if id == "" {
 		return o.Relay, nil
 	}
 	r, err := m.load(id)
-	if err != nil || !r.holdsRelay() || m.IsOutputComplete(id) {
+	if err != nil || !r.isRelayProcess() || m.IsOutputComplete(id) {
 		return nil, &RequestError{"the relayed connection was closed"}
 	}
 	return r.Relay, nil
 }
 
-func (r *record) holdsRelay() bool { return r.Relay != nil && r.Relay.Session == r.ID }
+func (r *record) isRelayProcess() bool { return r.Relay != nil && r.Relay.HolderSessionID == r.ID }
 
-// EndUntrusted ends, in the background, the sessions that were started over a relay that a person has cancelled, or whose
+// EndRevokedRelaySessions ends, in the background, the sessions that were started over a relay that a person has cancelled, or whose
 // signer is not trusted any more. The relay may have ended long ago. An open one first ends by itself, so that its
-// person learns why; call EndUntrusted again then.
-func (m *Manager) EndUntrusted(trusted func(signer string) bool) {
+// person learns why; call EndRevokedRelaySessions again then.
+func (m *Manager) EndRevokedRelaySessions(trusted func(signer string) bool) {
 	m.background.Go(func() {
 		ids, _ := m.ids() // runningOrders reports an error
 		for _, id := range ids {
@@ -55,10 +55,10 @@ func (m *Manager) EndUntrusted(trusted func(signer string) bool) {
 				continue
 			}
 			r, err := m.load(id)
-			if err != nil || r.Relay == nil || !m.IsOutputComplete(r.Relay.Session) {
+			if err != nil || r.Relay == nil || !m.IsOutputComplete(r.Relay.HolderSessionID) {
 				continue
 			}
-			if shim.HasMarker(m.dirOf(r.Relay.Session), shim.StopFile) || !trusted(r.Relay.Signer) {
+			if shim.HasMarker(m.dirOf(r.Relay.HolderSessionID), shim.StopFile) || !trusted(r.Relay.SignerFingerprint) {
 				m.terminateWithHangUp(r)
 			}
 		}
@@ -72,5 +72,5 @@ func (m *Manager) terminateWithHangUp(r *record) {
 		m.Log.Warn("cannot end the session of a meeting", "session", r.ID, "error", err)
 		return
 	}
-	m.cutOff(ctx, r, wire.OrderStopped, "HUP") // the session may have ended already
+	m.recordCauseAndSignal(ctx, r, wire.OrderStopped, "HUP") // the session may have ended already
 }

@@ -25,11 +25,11 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 	bad := func(format string, args ...any) (*shim.Config, string, error) {
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}
 	}
-	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
-		Limit: defaultOutputLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
+	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), HasStdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
+		OutputLimitBytes: defaultOutputLimit, DropOldestOutput: !req.Attached, HangUpOnDisconnect: req.HangUp, ResourceLimits: m.resourceLimits.LimitsToSet(ctx)}
 	hasPolicy := req.Spool != nil && req.Spool.Policy != ""
-	cfg.Attached = req.Attached
-	cfg.WhileFollowed = req.Attached && !req.HangUp && !hasPolicy
+	cfg.StartsAttached = req.Attached
+	cfg.BlockOnlyWhileFollowed = req.Attached && !req.HangUp && !hasPolicy
 	if req.Name != "" {
 		if err := wire.CheckSessionName(req.Name); err != nil {
 			return bad("%s", err)
@@ -55,14 +55,14 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 	}
 
 	env := map[string]string{}
-	for _, kv := range login.Environ(ctx, m.Account.Environ(m.Getenv)) {
+	for _, kv := range login.MergeEnviron(ctx, m.Account.SessionEnviron(m.Getenv)) {
 		k, v, _ := strings.Cut(kv, "=")
 		env[k] = v
 	}
 
 	if req.Shell {
 		// The leading dash makes the shell a login shell.
-		cfg.Path, cfg.Argv = env["SHELL"], []string{"-" + filepath.Base(env["SHELL"])}
+		cfg.ProgramPath, cfg.Argv = env["SHELL"], []string{"-" + filepath.Base(env["SHELL"])}
 	}
 
 	for k, v := range req.Env {
@@ -107,9 +107,9 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 		switch p.Policy {
 		case "":
 		case wire.SpoolBlock:
-			cfg.Drop = false
+			cfg.DropOldestOutput = false
 		case wire.SpoolDropOldest:
-			cfg.Drop = true
+			cfg.DropOldestOutput = true
 		default:
 			return bad("invalid spool policy %q: use %s or %s", p.Policy, wire.SpoolBlock, wire.SpoolDropOldest)
 		}
@@ -118,7 +118,7 @@ func (m *Manager) buildConfig(ctx context.Context, req wire.SessionRequest) (*sh
 			return bad("invalid spool limit: use 0 to %d bytes", int64(maxOutputLimit))
 		}
 		if p.LimitBytes > 0 {
-			cfg.Limit = p.LimitBytes
+			cfg.OutputLimitBytes = p.LimitBytes
 		}
 	}
 

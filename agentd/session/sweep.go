@@ -20,7 +20,7 @@ const diskShareDivisor = 4
 // Sweep deletes ended sessions, by rank and then by age, until the limits on number, age and size are met. The
 // size limit is lower if the file system is nearly full. A session is never deleted while its session host
 // may be alive. For a session whose output has yet to reach a depot, age does not count, and the number is higher.
-func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
+func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.SessionsDir)) }
 
 // freeBytes returns how many bytes the account can still write, or -1 if that is unknown.
 func freeBytes(dir string) int64 {
@@ -31,10 +31,10 @@ func freeBytes(dir string) int64 {
 	return disk.FreeBytes
 }
 
-// sizeLimit returns how many bytes ended sessions are allowed to use: `most`, or less if the file
+// retentionByteLimit returns how many bytes ended sessions are allowed to use: `most`, or less if the file
 // system is nearly full. `taken` is how many bytes they use now. `free` is the free space, or
 // negative if it is unknown.
-func sizeLimit(taken, free, most int64) int64 {
+func retentionByteLimit(taken, free, most int64) int64 {
 	if free < 0 {
 		return most
 	}
@@ -45,9 +45,9 @@ func sizeLimit(taken, free, most int64) int64 {
 // clients have given up reconnecting, even if many other sessions end in the meantime. Separate, higher
 // retention limits apply to these sessions.
 const (
-	freshAge   = 5 * time.Minute
-	keepFresh  = 10 * keepEnded
-	freshBytes = 4 * keepBytes
+	freshAge        = 5 * time.Minute
+	maxFreshPerRank = 10 * maxEndedPerRank
+	maxFreshBytes   = 4 * maxEndedBytes
 )
 
 func (m *Manager) sweep(now time.Time, free int64) {
@@ -58,9 +58,9 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	}
 
 	m.sweepCgroups()
-	m.sweepFailed(m.Dir)
-	if m.usesReserve() {
-		m.sweepFailed(m.reserveDir())
+	m.removeFailedStartDirs(m.SessionsDir)
+	if m.mayHaveFallbackSessions() {
+		m.removeFailedStartDirs(m.fallbackSessionsDir())
 	}
 
 	var all []endedSession
@@ -92,11 +92,11 @@ const (
 )
 
 type endedSession struct {
-	id        string
-	age       time.Duration // since its end
-	size      int64
-	rank      retentionRank
-	inReserve bool
+	id         string
+	sinceEnd   time.Duration // since its end
+	diskBytes  int64
+	rank       retentionRank
+	inFallback bool
 }
 
 func (m *Manager) isUnread(id string) bool {
@@ -107,32 +107,32 @@ func (m *Manager) isUnread(id string) bool {
 // examineEnded describes a session whose session host is gone, and records its end.
 func (m *Manager) examineEnded(id string, now time.Time) endedSession {
 	dir := m.dirOf(id)
-	e := endedSession{id: id, size: diskUsage(dir), inReserve: m.inReserve(dir)}
+	e := endedSession{id: id, diskBytes: diskUsage(dir), inFallback: m.isInFallback(dir)}
 	r, damaged := m.load(id)
 	if exit, err := shim.ReadExit(dir); err == nil {
-		e.age = now.Sub(exit.At.Time)
+		e.sinceEnd = now.Sub(exit.At.Time)
 	} else {
 		// After a reboot or a crash, the end is when agentd has first noticed it.
-		e.age = freshAge // until the end is recorded
+		e.sinceEnd = freshAge // until the end is recorded
 		dated := filepath.Join(dir, endRecordedFile)
 		if damaged != nil {
 			dated = dir
 		}
 		if st, err := os.Stat(dated); err == nil {
-			e.age = now.Sub(st.ModTime())
+			e.sinceEnd = now.Sub(st.ModTime())
 		}
-		m.cleanUpAbandoned(id)
+		m.cleanUpOrphanedOrder(id)
 	}
 
-	m.recordEnd(id)
+	m.logEndActivity(id)
 	switch {
-	case !e.inReserve && shim.HasMarker(dir, shim.UploadFile):
+	case !e.inFallback && shim.HasMarker(dir, shim.UploadFile):
 		e.rank = awaitsUpload
-	case damaged != nil, r.HangUp, r.holdsRelay():
+	case damaged != nil, r.HangUpOnDisconnect, r.isRelayProcess():
 		e.rank = transfer
 	case shim.HasMarker(dir, shim.ReadMarkFile):
 		e.rank = read
-	case r.Order != "":
+	case r.OrderID != "":
 		e.rank = unreadOrder
 	case shim.HasMarker(dir, shim.TailFile):
 		e.rank = partlyRead
@@ -149,32 +149,32 @@ func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 		return nil
 	}
 
-	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.age, b.age) })
+	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.sinceEnd, b.sinceEnd) })
 	newest := all[0].id
 	slices.SortStableFunc(all, func(a, b endedSession) int { return cmp.Compare(a.rank, b.rank) })
 
 	var taken, onDisk, inReserve int64
 	for _, e := range all {
-		taken += e.size
+		taken += e.diskBytes
 	}
 
-	bound, freshBound := sizeLimit(taken, free, keepBytes), sizeLimit(taken, free, freshBytes)
+	bound, freshBound := retentionByteLimit(taken, free, maxEndedBytes), retentionByteLimit(taken, free, maxFreshBytes)
 	kept := map[retentionRank]int{}
 	for _, e := range all {
-		number, size := kept[e.rank], onDisk+e.size
+		number, size := kept[e.rank], onDisk+e.diskBytes
 		var keep bool
 		switch {
-		case e.rank == awaitsUpload && number < keepFresh && size <= bound:
+		case e.rank == awaitsUpload && number < maxFreshPerRank && size <= bound:
 			keep = true
-		case e.age >= keepAge:
-		case e.id == newest && (e.age < freshAge || free < 0 || free >= minFree):
+		case e.sinceEnd >= maxEndedAge:
+		case e.id == newest && (e.sinceEnd < freshAge || free < 0 || free >= minFree):
 			keep = true
-		case e.inReserve:
-			keep = number < keepEnded && inReserve+e.size <= reserveBytes
-		case e.age < freshAge:
-			keep = number < keepFresh && size <= freshBound
+		case e.inFallback:
+			keep = number < maxEndedPerRank && inReserve+e.diskBytes <= maxFallbackBytes
+		case e.sinceEnd < freshAge:
+			keep = number < maxFreshPerRank && size <= freshBound
 		default:
-			keep = number < keepEnded && size <= bound
+			keep = number < maxEndedPerRank && size <= bound
 		}
 
 		if !keep {
@@ -183,8 +183,8 @@ func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 		}
 
 		kept[e.rank]++
-		if e.inReserve {
-			inReserve += e.size
+		if e.inFallback {
+			inReserve += e.diskBytes
 		} else {
 			onDisk = size
 		}
@@ -193,16 +193,16 @@ func selectForDeletion(all []endedSession, free int64) (doomed []endedSession) {
 	return doomed
 }
 
-// sweepFailed deletes leftover directories of sessions that failed to start. They remain if agentd crashes
+// removeFailedStartDirs deletes leftover directories of sessions that failed to start. They remain if agentd crashes
 // during cleanup.
-func (m *Manager) sweepFailed(parent string) {
+func (m *Manager) removeFailedStartDirs(parent string) {
 	left, err := filepath.Glob(filepath.Join(parent, "s_*"+failedSuffix))
 	if err != nil {
 		return
 	}
 	for _, dir := range left {
 		id := strings.TrimSuffix(filepath.Base(dir), failedSuffix)
-		if !m.isStarting(id) && shim.StateOf(dir) == shim.StateGone {
+		if !m.isStarting(id) && shim.HostStateOf(dir) == shim.StateGone {
 			rmtree.Remove(dir)
 		}
 	}
@@ -240,14 +240,14 @@ const (
 // passed. If a sweep is already planned or running, SweepSoon does nothing. Close cancels a planned
 // sweep and waits for a running one.
 func (m *Manager) SweepSoon() {
-	if !m.sweeping.CompareAndSwap(false, true) {
+	if !m.sweepPending.CompareAndSwap(false, true) {
 		return
 	}
 
 	m.background.Go(func() {
-		defer m.sweeping.Store(false)
+		defer m.sweepPending.Store(false)
 		minInterval := minSweepInterval
-		if n := freeBytes(m.Dir); n >= 0 && n < lowSpace {
+		if n := freeBytes(m.SessionsDir); n >= 0 && n < lowSpace {
 			minInterval = urgentSweepInterval
 		}
 

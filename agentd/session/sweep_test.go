@@ -23,12 +23,12 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 		left int
 	}{{-1, 8}, {1 << 40, 8}, {24 * mib, 8}, {16 * mib, 6}, {8 * mib, 4}, {0, 2}} {
 		t.Run(fmt.Sprint(c.free/mib), func(t *testing.T) {
-			m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
+			m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
 			var ids []string
 			for i := range 8 {
 				id := wire.NewSessionID()
 				ids = append(ids, id)
-				dir := filepath.Join(m.Dir, id)
+				dir := filepath.Join(m.SessionsDir, id)
 				if err := os.Mkdir(dir, 0o700); err != nil {
 					t.Fatal(err)
 				}
@@ -48,7 +48,7 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 
 			m.sweep(now, c.free)
 			for i, id := range ids {
-				if _, err := os.Stat(filepath.Join(m.Dir, id)); (err == nil) != (i < c.left) {
+				if _, err := os.Stat(filepath.Join(m.SessionsDir, id)); (err == nil) != (i < c.left) {
 					t.Errorf("with %d MiB free, the %d newest sessions must stay; session %d: %v", c.free/mib, c.left, i, err)
 				}
 			}
@@ -63,11 +63,11 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 // The sweep keeps a session that has just ended, because its client can still reconnect.
 func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 	now := time.Now()
-	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
 	kept := func(age time.Duration) (n int) {
-		os.RemoveAll(m.Dir)
-		for range keepEnded + 50 {
-			dir := filepath.Join(m.Dir, wire.NewSessionID())
+		os.RemoveAll(m.SessionsDir)
+		for range maxEndedPerRank + 50 {
+			dir := filepath.Join(m.SessionsDir, wire.NewSessionID())
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -77,7 +77,7 @@ func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 		}
 
 		m.sweep(now, -1)
-		left, err := os.ReadDir(m.Dir)
+		left, err := os.ReadDir(m.SessionsDir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,10 +85,10 @@ func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 		return len(left)
 	}
 
-	if n := kept(3 * time.Minute); n != keepEnded+50 {
+	if n := kept(3 * time.Minute); n != maxEndedPerRank+50 {
 		t.Errorf("%d sessions that have just ended are left", n)
 	}
-	if n := kept(10 * time.Minute); n != keepEnded {
+	if n := kept(10 * time.Minute); n != maxEndedPerRank {
 		t.Errorf("%d older sessions are left", n)
 	}
 }
@@ -97,12 +97,12 @@ func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 // sweep too.
 func TestEndOfSessionTriggersSweep(t *testing.T) {
 	m := newManager(t, "printf + >&3; printf . >&3")
-	old := filepath.Join(m.Dir, wire.NewSessionID())
+	old := filepath.Join(m.SessionsDir, wire.NewSessionID())
 	if err := os.MkdirAll(old, 0o700); err != nil {
 		t.Fatal(err)
 	}
 
-	at := time.Now().Add(-2 * keepAge)
+	at := time.Now().Add(-2 * maxEndedAge)
 	if err := os.Chtimes(old, at, at); err != nil {
 		t.Fatal(err)
 	}
@@ -121,12 +121,12 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 func TestUnreadOutputGoesLast(t *testing.T) { // R34
 	for _, routine := range []retentionRank{partlyRead, unreadOrder, read, transfer} {
 		for _, size := range []int64{1, defaultOutputLimit} {
-			all := []endedSession{{id: "job", age: 24 * time.Hour, size: defaultOutputLimit, rank: unread}}
-			for i := range 2 * keepEnded {
-				all = append(all, endedSession{id: fmt.Sprint(i), age: time.Hour, size: size, rank: routine})
+			all := []endedSession{{id: "job", sinceEnd: 24 * time.Hour, diskBytes: defaultOutputLimit, rank: unread}}
+			for i := range 2 * maxEndedPerRank {
+				all = append(all, endedSession{id: fmt.Sprint(i), sinceEnd: time.Hour, diskBytes: size, rank: routine})
 			}
 			doomed := selectForDeletion(all, -1)
-			if len(doomed) < keepEnded || slices.ContainsFunc(doomed, func(e endedSession) bool { return e.id == "job" }) {
+			if len(doomed) < maxEndedPerRank || slices.ContainsFunc(doomed, func(e endedSession) bool { return e.id == "job" }) {
 				t.Errorf("rank %d, size %d: the sweep deletes %v", routine, size, doomed)
 			}
 		}
@@ -134,9 +134,9 @@ func TestUnreadOutputGoesLast(t *testing.T) { // R34
 }
 
 func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
 	id := wire.NewSessionID()
-	dir, err := m.makeDirIn(m.Dir, record{ID: id})
+	dir, err := m.makeDirIn(m.SessionsDir, record{ID: id})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,9 +159,9 @@ func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
 }
 
 func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
-	dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
-	started := time.Now().Add(-2 * keepAge)
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
+	dir, err := m.makeDirIn(m.SessionsDir, record{ID: wire.NewSessionID()})
+	started := time.Now().Add(-2 * maxEndedAge)
 	if err := errors.Join(err, os.Chtimes(dir, started, started)); err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
 		t.Fatalf("the first sweep has deleted the session: %v", err)
 	}
 
-	m.sweep(time.Now().Add(keepAge+time.Hour), -1)
+	m.sweep(time.Now().Add(maxEndedAge+time.Hour), -1)
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("the session stays for more than a week")
 	}
@@ -183,8 +183,8 @@ func TestSweepKeepsOldSessionThatMayBeNeeded(t *testing.T) { // R34, R39
 		"pending upload":  func(dir string) error { return shim.CreateMarker(dir, shim.UploadFile) },
 		"unreadable lock": func(dir string) error { return os.Mkdir(filepath.Join(dir, shim.LockFile), 0o700) },
 	} {
-		m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
-		dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
+		m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
+		dir, err := m.makeDirIn(m.SessionsDir, record{ID: wire.NewSessionID()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -192,7 +192,7 @@ func TestSweepKeepsOldSessionThatMayBeNeeded(t *testing.T) { // R34, R39
 			t.Fatal(err)
 		}
 
-		m.sweep(time.Now().Add(2*keepAge), -1)
+		m.sweep(time.Now().Add(2*maxEndedAge), -1)
 		if _, err := os.Stat(dir); os.IsNotExist(err) != (name == "ended") {
 			t.Errorf("%s: got deleted %t", name, err != nil)
 		}

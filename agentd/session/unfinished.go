@@ -24,12 +24,12 @@ const (
 	maxContinued = 10
 )
 
-// stateOf is like shim.StateOf, but takes an unfinished session for alive.
-func stateOf(dir string) shim.State {
+// stateOf is like shim.HostStateOf, but takes an unfinished session for alive.
+func stateOf(dir string) shim.HostState {
 	if shim.IsUnfinished(dir) { // first, because a session host can finish and exit in between
 		return shim.StateAlive
 	}
-	return shim.StateOf(dir)
+	return shim.HostStateOf(dir)
 }
 
 // UnfinishedIDs returns the IDs of the sessions that only an agent with phases can bring to their end.
@@ -62,15 +62,15 @@ func (m *Manager) ContinueUnfinished(recorded func(id string) bool) {
 // startWithCarrier starts a session with a carrier. It calls o.BeforeCreate only when the session is on the disk, so that no order
 // is recorded which could not continue.
 func (m *Manager) startWithCarrier(ctx context.Context, r record, cfg *shim.Config, o Order) error {
-	dir, err := m.makeDir(r)
+	dir, err := m.createDirWithRecord(r)
 	if err != nil {
 		return err
 	}
 
-	if o.HasPhases && m.inReserve(dir) { // a reboot empties the reserve
+	if o.HasPhases && m.isInFallback(dir) { // a reboot empties the reserve
 		err = syscall.ENOSPC
 	} else {
-		err = shim.SaveUnfinished(dir, cfg)
+		err = shim.PersistAsUnfinished(dir, cfg)
 	}
 	if err == nil && o.BeforeCreate != nil {
 		err = o.BeforeCreate()
@@ -80,20 +80,20 @@ func (m *Manager) startWithCarrier(ctx context.Context, r record, cfg *shim.Conf
 		return err
 	}
 
-	m.useCarrier(cfg)
-	cfg.Dir = dir
-	m.recordStart(ctx, r)
+	m.setCarrierConfig(cfg)
+	cfg.SessionDir = dir
+	m.logStartActivity(ctx, r)
 	err = m.startInDir(ctx, cfg)
-	m.recordFailedStart(r.ID, err)
-	m.recordStartResult(err)
-	m.background.Go(func() { m.superviseUnfinished(r.ID) }) // also after ErrUnclear
+	m.logFailedStartActivity(r.ID, err)
+	m.updateLastStartFailure(err)
+	m.background.Go(func() { m.superviseUnfinished(r.ID) }) // also after ErrHostStateUnknown
 	return err
 }
 
-// useCarrier makes the carrier of this version start the command. The carrier reads the script from shim.SavedConfigFile.
-func (m *Manager) useCarrier(cfg *shim.Config) {
-	cfg.Carrier = filepath.Join(filepath.Dir(m.ShimPath), "agentd")
-	cfg.Runtime = m.RuntimeDir
+// setCarrierConfig makes the carrier of this version start the command. The carrier reads the script from shim.SavedConfigFile.
+func (m *Manager) setCarrierConfig(cfg *shim.Config) {
+	cfg.CarrierPath = filepath.Join(filepath.Dir(m.ShimPath), "agentd")
+	cfg.RuntimeDir = m.RuntimeDir
 	cfg.Script = nil
 }
 
@@ -105,15 +105,15 @@ func (m *Manager) superviseUnfinished(id string) {
 
 	warned := false
 	for shim.IsUnfinished(dir) {
-		if shim.StateOf(dir) == shim.StateGone && time.Since(tried) >= continueDelay {
+		if shim.HostStateOf(dir) == shim.StateGone && time.Since(tried) >= continueDelay {
 			tried = time.Now()
-			switch err := m.continueOnce(id, continued); {
+			switch err := m.tryContinueUnfinished(id, continued); {
 			case err == nil:
 				m.Log.Info("session continues", "session", id)
 				continued++
 			case errors.Is(err, errContinueLater):
-			case errors.Is(err, errCannotContinue), len(shim.ReadStops(dir)) > 1:
-				m.giveUp(id, err)
+			case errors.Is(err, errCannotContinue), len(shim.ReadStopCauses(dir)) > 1:
+				m.abandonUnfinished(id, err)
 				return
 			case !warned:
 				m.Log.Warn("cannot continue session; trying again", "session", id, "error", err)
@@ -121,7 +121,7 @@ func (m *Manager) superviseUnfinished(id string) {
 			}
 		}
 
-		if !m.stillRuns(id) {
+		if !m.sleepAndCheckRunning(id) {
 			return
 		}
 	}
@@ -132,7 +132,7 @@ var (
 	errCannotContinue = errors.New("the order's process keeps exiting, or its session files are damaged")
 )
 
-func (m *Manager) continueOnce(id string, continued int) error {
+func (m *Manager) tryContinueUnfinished(id string, continued int) error {
 	dir := m.dirOf(id)
 	if (m.MustDelayContinuation != nil && m.MustDelayContinuation()) || !shim.IsUnfinished(dir) {
 		return errContinueLater
@@ -149,23 +149,23 @@ func (m *Manager) continueOnce(id string, continued int) error {
 	}
 
 	os.Remove(filepath.Join(dir, shim.ShutdownFile))
-	m.useCarrier(cfg)
-	cfg.Continues = true
-	cfg.Dir = dir
+	m.setCarrierConfig(cfg)
+	cfg.ContinuesUnfinished = true
+	cfg.SessionDir = dir
 	cfg.Cwd = "/" // the command's directory may not be mounted yet
 	cfg.Socket = m.socketOf(dir)
-	cfg.Cgroup = m.cgroupOf(id)
-	if r.Socket != cfg.Socket { // the runtime directory has moved
-		r.Socket = cfg.Socket
+	cfg.CgroupDir = m.cgroupOf(id)
+	if r.HostSocket != cfg.Socket { // the runtime directory has moved
+		r.HostSocket = cfg.Socket
 		text, _ := json.Marshal(r)                                     // never fails: it was read from JSON
 		durable.WriteFile(filepath.Join(dir, recordFile), text, 0o600) // only clients need it
 	}
 
-	return m.spawn(context.Background(), cfg)
+	return m.assignToHost(context.Background(), cfg)
 }
 
-// giveUp ends an unfinished session without a result.
-func (m *Manager) giveUp(id string, why error) {
+// abandonUnfinished ends an unfinished session without a result.
+func (m *Manager) abandonUnfinished(id string, why error) {
 	m.Log.Error("cannot continue session", "session", id, "error", why)
 	os.Remove(filepath.Join(m.dirOf(id), shim.ShutdownFile))
 	if err := durable.Remove(filepath.Join(m.dirOf(id), shim.SavedConfigFile)); err != nil {
@@ -184,7 +184,7 @@ func (m *Manager) requestCarrierStop(id, cause string, at time.Time) (asked bool
 	if !shim.IsUnfinished(dir) {
 		return shim.HasMarker(dir, shim.ResultFile), nil // the order has ended, and its processes must stay
 	}
-	err = shim.RecordStop(dir, cause, at)
+	err = shim.RecordStopRequest(dir, cause, at)
 	if !shim.IsUnfinished(dir) {
 		return shim.HasMarker(dir, shim.ResultFile), nil
 	}

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/system/fapolicyd"
 )
 
-// shimCheck remembers the original digest of the agentd-shim executable, to detect later changes to the file.
-type shimCheck struct {
+// shimBaseline remembers the original digest of the agentd-shim executable, to detect later changes to the file.
+type shimBaseline struct {
 	mu     sync.Mutex
 	hasSum bool
 	sum    [sha256.Size]byte
@@ -41,7 +41,7 @@ func (m *Manager) UnusableBlocker() *wire.Blocker {
 		Remedy:   "install the agent again with fleet update MACHINE; without SSH, create a bundle with fleet artifact bundle, and run it on the machine",
 	}
 
-	if err := m.checkShim(); err != nil {
+	if err := m.checkShimIntact(); err != nil {
 		f.Detail = err.Error()
 		return f
 	}
@@ -53,7 +53,7 @@ func (m *Manager) UnusableBlocker() *wire.Blocker {
 			f.Remedy = shim.TaskLimitHint
 		}
 		if fapolicyd.IsRunning() && fapolicyd.MayHaveCaused(f.Detail) {
-			f.Remedy = fapolicyd.Hint(filepath.Dir(m.Dir))
+			f.Remedy = fapolicyd.Hint(filepath.Dir(m.SessionsDir))
 		}
 		return f
 	}
@@ -61,8 +61,8 @@ func (m *Manager) UnusableBlocker() *wire.Blocker {
 	return nil
 }
 
-func (m *Manager) checkShim() error {
-	c := &m.shimCheck
+func (m *Manager) checkShimIntact() error {
+	c := &m.shimBaseline
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

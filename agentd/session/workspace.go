@@ -20,9 +20,9 @@ func (m *Manager) WorkspaceOf(id string) (string, error) {
 // unless it is known to have ended.
 func (m *Manager) RunningByWorkspace() (map[string]int, error) { return m.countByWorkspace(false) }
 
-// CountUsing returns the number of sessions that still use a workspace: the running sessions, and the
+// CountUsingWorkspace returns the number of sessions that still use a workspace: the running sessions, and the
 // ended sessions whose session host is still sending output.
-func (m *Manager) CountUsing(workspace string) (int, error) {
+func (m *Manager) CountUsingWorkspace(workspace string) (int, error) {
 	n, err := m.countByWorkspace(true)
 	return n[workspace], err
 }
@@ -43,7 +43,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 			continue
 		}
 
-		if state := shim.StateOf(dir); state == shim.StateGone && !m.isStarting(id) {
+		if state := shim.HostStateOf(dir); state == shim.StateGone && !m.isStarting(id) {
 			continue
 		}
 
@@ -63,7 +63,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 func (m *Manager) isStarting(id string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.starting[id]
+	return m.startingIDs[id]
 }
 
 // DeleteByWorkspace deletes the sessions of a workspace. Their session hosts must have exited.
@@ -78,7 +78,7 @@ func (m *Manager) DeleteByWorkspace(workspace string) error {
 		if r, err := m.load(id); err != nil || r.Workspace != workspace {
 			continue
 		}
-		m.recordEnd(id)
+		m.logEndActivity(id)
 		errs = append(errs, m.remove(id))
 	}
 

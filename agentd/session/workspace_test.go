@@ -11,9 +11,9 @@ import (
 // If the record of a session cannot be read, the session could belong to any workspace. RunningByWorkspace must therefore
 // return an error instead of a count.
 func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
-	m := &Manager{Dir: t.TempDir(), RuntimeDir: t.TempDir()}
+	m := &Manager{SessionsDir: t.TempDir(), RuntimeDir: t.TempDir()}
 	id := wire.NewSessionID()
-	dir := filepath.Join(m.Dir, id)
+	dir := filepath.Join(m.SessionsDir, id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 
-	m.starting = map[string]bool{id: true}
+	m.startingIDs = map[string]bool{id: true}
 	if n, err := m.RunningByWorkspace(); err != nil || n["w"] != 1 || n["other"] != 0 {
 		t.Fatalf("RunningIn: got %v, error %v; want one session in w and none in other", n, err)
 	}
@@ -34,7 +34,7 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 		t.Error("got a count in spite of the unreadable record:", n)
 	}
 
-	m.starting = nil
+	m.startingIDs = nil
 	if n, err := m.RunningByWorkspace(); err != nil || len(n) != 0 {
 		t.Error("the session is over:", n, err)
 	}

@@ -29,8 +29,8 @@ const (
 // HealthCheckJob is one run of a health check. It is a job with a process of agentd-shim at its root, and ends only when none of
 // its processes is left. Unlike a session, it writes nothing to the disk.
 type HealthCheckJob struct {
-	Program string // the path of agentd-shim
-	Cgroup  string // the directory of a new cgroup for the job, or ""
+	ShimPath  string // the path of agentd-shim
+	CgroupDir string // the directory of a new cgroup for the job, or ""
 }
 
 // Run runs the command that cmd describes with its Args, Dir, Env and standard files. The end of the context, or of this
@@ -48,8 +48,8 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	}
 	defer record.Close()
 
-	cmd.Path = c.Program
-	cmd.Args = append([]string{c.Program, healthCheckArg, c.Cgroup}, cmd.Args...)
+	cmd.Path = c.ShimPath
+	cmd.Args = append([]string{c.ShimPath, healthCheckArg, c.CgroupDir}, cmd.Args...)
 	cmd.ExtraFiles = []*os.File{theirStop, theirRecord}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.WaitDelay = CheckGrace // on macOS, a process can leave the job and keep its output
@@ -62,11 +62,11 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	defer context.AfterFunc(ctx, func() { stop.Close() })()
 
 	err = json.NewDecoder(io.LimitReader(record, maxExitRecord)).Decode(&exit)
-	if c.Cgroup != "" {
+	if c.CgroupDir != "" {
 		if err != nil {
-			cgroup.Kill(c.Cgroup)
+			cgroup.Kill(c.CgroupDir)
 		}
-		defer cgroup.Remove(c.Cgroup)
+		defer cgroup.RemoveIfEmpty(c.CgroupDir)
 	}
 
 	cmd.Wait() // the record says all that matters
@@ -86,7 +86,7 @@ func healthCheckMain(cgroupDir string, argv []string) int {
 	syscall.CloseOnExec(exitFD)
 	exit := superviseHealthCheck(cgroupDir, argv)
 	if cgroupDir != "" {
-		cgroup.Remove(cgroupDir) // agentd may be gone
+		cgroup.RemoveIfEmpty(cgroupDir) // agentd may be gone
 	}
 	json.NewEncoder(os.NewFile(exitFD, "exit")).Encode(exit)
 	return 0
@@ -94,7 +94,7 @@ func healthCheckMain(cgroupDir string, argv []string) int {
 
 func superviseHealthCheck(cgroupDir string, argv []string) wire.SessionExit {
 	caught := catchSignals()
-	adoptOrphans()
+	becomeSubreaper()
 	j, err := startJob(argv, cgroupDir)
 	if errors.Is(err, exec.ErrNotFound) { // a check has a path, so PATH was not searched
 		err = &fs.PathError{Op: "open", Path: argv[0], Err: syscall.ENOENT}
@@ -103,11 +103,11 @@ func superviseHealthCheck(cgroupDir string, argv []string) wire.SessionExit {
 		return startFailureExit(err)
 	}
 
-	j.grace = CheckGrace
-	j.endsWithCommand = true
-	defer killGroupOnExit(j.leaderPID)()
+	j.killGrace = CheckGrace
+	j.cutOffOnCommandExit = true
+	defer killGroupIfHostDies(j.leaderPID)()
 
-	go terminateOnStop(j)
+	go terminateOnStopPipe(j)
 	exit, _ := j.wait(caught, 0, func(terminationState) {})
 	return exit
 }

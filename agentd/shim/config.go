@@ -24,36 +24,36 @@ const maxConfig = 4 << 20
 // of JSON. It is never in argv or the environment, because it contains the command's environment, which can
 // include secrets. It is in a file only while the session must survive a boot (see SavedConfigFile).
 type Config struct {
-	ID     string      `json:"id"`
-	Dir    string      `json:"dir"`    // the session's directory
-	Socket string      `json:"socket"` // where to listen
-	Token  string      `json:"token"`  // clients send it in the Hello frame
-	Argv   byteStrings `json:"argv"`
-	Path   string      `json:"path,omitempty"` // the executable, if it differs from argv[0]
-	Env    byteStrings `json:"env"`
-	Cwd    string      `json:"cwd"`
-	Umask  int         `json:"umask"`
-	Stdin  bool        `json:"stdin"`
-	PTY    *wire.PTY   `json:"pty,omitempty"`
-	Limit  int64       `json:"limit"`
-	Drop   bool        `json:"drop"`              // at the limit, delete the oldest output instead of pausing the command
-	Cgroup string      `json:"cgroup,omitempty"`  // the directory of a cgroup to create for the command
-	HangUp bool        `json:"hang_up,omitempty"` // see wire.SessionRequest.HangUp
-	// Attached says that the client that starts the session is about to attach.
-	Attached bool `json:"attached,omitempty"`
-	// WhileFollowed pauses the command at the limit only for a pipe or a file: see readers.go.
-	WhileFollowed bool `json:"while_followed,omitempty"`
+	ID                 string      `json:"id"`
+	SessionDir         string      `json:"dir"`    // the session's directory
+	Socket             string      `json:"socket"` // where to listen
+	Token              string      `json:"token"`  // clients send it in the Hello frame
+	Argv               byteStrings `json:"argv"`
+	ProgramPath        string      `json:"path,omitempty"` // the executable, if it differs from argv[0]
+	Env                byteStrings `json:"env"`
+	Cwd                string      `json:"cwd"`
+	Umask              int         `json:"umask"`
+	HasStdin           bool        `json:"stdin"`
+	PTY                *wire.PTY   `json:"pty,omitempty"`
+	OutputLimitBytes   int64       `json:"limit"`
+	DropOldestOutput   bool        `json:"drop"`              // at the limit, delete the oldest output instead of pausing the command
+	CgroupDir          string      `json:"cgroup,omitempty"`  // the directory of a cgroup to create for the command
+	HangUpOnDisconnect bool        `json:"hang_up,omitempty"` // see wire.SessionRequest.HangUpOnDisconnect
+	// StartsAttached says that the client that starts the session is about to attach.
+	StartsAttached bool `json:"attached,omitempty"`
+	// BlockOnlyWhileFollowed pauses the command at the limit only for a pipe or a file: see readers.go.
+	BlockOnlyWhileFollowed bool `json:"while_followed,omitempty"`
 
-	Limits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
+	ResourceLimits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
 
-	Input    []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
-	Script   []byte  `json:"script,omitempty"`    // the script to run; Argv then holds its name and arguments
-	Carrier  string  `json:"carrier,omitempty"`   // the path of agentd, if it must start the command: see CarryVerb
-	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
-	Tied     bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
+	FixedInput  []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
+	Script      []byte  `json:"script,omitempty"`    // the script to run; Argv then holds its name and arguments
+	CarrierPath string  `json:"carrier,omitempty"`   // the path of agentd, if it must start the command: see CarryVerb
+	TimeoutS    float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
+	TiedToHost  bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
 
-	Runtime   string `json:"runtime,omitempty"`   // the directory of agentd's sockets, for the carrier
-	Continues bool   `json:"continues,omitempty"` // the session is IsUnfinished, and has lost its session host
+	RuntimeDir          string `json:"runtime,omitempty"`   // the directory of agentd's sockets, for the carrier
+	ContinuesUnfinished bool   `json:"continues,omitempty"` // the session is unfinished, and has lost its session host
 }
 
 // byteStrings is a list of strings that are not always valid UTF-8. They are encoded in base64, because JSON
@@ -108,7 +108,7 @@ func parseConfig(b []byte) (*Config, error) {
 	if err := json.Unmarshal(b, &c); err != nil {
 		return nil, err
 	}
-	if len(c.Argv) == 0 || c.Dir == "" || c.Socket == "" || c.Token == "" {
+	if len(c.Argv) == 0 || c.SessionDir == "" || c.Socket == "" || c.Token == "" {
 		return nil, errors.New("the session's configuration is incomplete")
 	}
 	return &c, nil

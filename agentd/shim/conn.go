@@ -29,28 +29,28 @@ type conn struct {
 	session             *session
 	nc                  net.Conn // replaced under session.mu when a client is handed over
 	attached            atomic.Bool
-	request             frame.AttachRequest // written once, under session.mu
-	writer              *inputWriter        // likewise; nil if the client sends no input
+	attachRequest       frame.AttachRequest // written once, under session.mu
+	inputWriter         *inputWriter        // likewise; nil if the client sends no input
 	inputOffsetAtAttach int64               // how much of its input had arrived when it attached
-	size                windowSize          // of the client's terminal; only the receiving goroutine uses it
+	windowSize          windowSize          // of the client's terminal; only the receiving goroutine uses it
 	missedHeartbeat     atomic.Bool         // see setMissedHeartbeat
 	userAway            atomic.Bool         // see setUserAway
-	liveOutputStart     int64               // see recordAttach
+	liveOutputStart     int64               // see setLiveOutputStart
 	closedByHost        atomic.Bool         // the session host has closed the connection, and not the client
 	clientLeft          chan struct{}       // closed when the client has disconnected
 	ackedOffset         atomic.Int64        // the client has acknowledged the output below this offset
-	wake                chan struct{}
-	outbox              outbox
+	senderWake          chan struct{}
+	sendState           sendState
 
-	mu             sync.Mutex
-	pendingControl []byte // control frames to be sent
-	inputConsumed  int64  // how much of this client's input the command has read, in bytes
-	inputAckSent   int64  // the last value of `inputConsumed` that was sent to the client
-	failure        *frame.ErrorDetail
+	mu                 sync.Mutex
+	pendingControl     []byte // control frames to be sent
+	inputBytesConsumed int64  // how much of this client's input the command has read, in bytes
+	inputBytesAcked    int64  // the last value of `inputBytesConsumed` that was sent to the client
+	errorToSend        *frame.ErrorDetail
 }
 
 func (s *session) serve(nc net.Conn) {
-	c := &conn{session: s, nc: nc, clientLeft: make(chan struct{}), wake: make(chan struct{}, 1), outbox: outbox{lock: make(chan struct{}, 1)}}
+	c := &conn{session: s, nc: nc, clientLeft: make(chan struct{}), senderWake: make(chan struct{}, 1), sendState: sendState{lock: make(chan struct{}, 1)}}
 	s.mu.Lock()
 	full := len(s.conns) >= maxConns
 	if !full {
@@ -69,17 +69,17 @@ func (s *session) serve(nc net.Conn) {
 			s.mu.Lock()
 			delete(s.conns, c)
 			if c.attached.Load() {
-				s.removeReader(c)
+				s.trackReaderDetach(c)
 				s.startHangUpTimer(c.reconnectTimeout())
 			}
-			s.updateFocus()
+			s.reportFocusChange()
 			s.mu.Unlock()
 
 			select {
 			case s.connClosed <- struct{}{}:
 			default:
 			}
-			s.ackSpool()
+			s.updateSpoolRetention()
 		}()
 
 		c.run()
@@ -110,7 +110,7 @@ func (c *conn) run() {
 
 	switch t {
 	case frame.Query:
-		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.session.status()))
+		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.session.detailedInfo()))
 	case frame.Signal:
 		if err := c.session.signal(string(p)); err != nil {
 			code := wire.CodeBadRequest
@@ -149,7 +149,7 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	defer s.mu.Unlock()
 
 	for old := range s.conns {
-		if old != c && a.ClientID != "" && old.request.ClientID == a.ClientID {
+		if old != c && a.ClientID != "" && old.attachRequest.ClientID == a.ClientID {
 			old.attached.Store(false)
 			old.nc.Close()
 		}
@@ -161,22 +161,22 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 
 	st = s.spool.State()
 	from = a.From
-	if from < 0 || from > st.End {
-		from = st.End
+	if from < 0 || from > st.EndOffset {
+		from = st.EndOffset
 	}
 
 	if err := c.claimInput(a); err != nil {
 		return st, 0, err
 	}
 
-	c.dropOwedReplies(from, st.End) // the client strips the queries from missed output
+	c.dropOwedReplies(from, st.EndOffset) // the client strips the queries from missed output
 	s.stopHangUpTimer()
-	c.request = a
-	c.outbox.tail = tailState{needsRedraw: a.Redraw}
-	s.addReader(a)
+	c.attachRequest = a
+	c.sendState.skipAhead = skipAheadState{needsRedraw: a.Redraw}
+	s.trackReaderAttach(a)
 	c.ackedOffset.Store(from)
 	c.attached.Store(true)
-	s.recordAttach(c, st.End)
+	s.setLiveOutputStart(c, st.EndOffset)
 	return st, from, nil
 }
 
@@ -185,9 +185,9 @@ func (c *conn) claimInput(a frame.AttachRequest) (err error) {
 	if c.session.input == nil || a.WriterID == "" {
 		return nil
 	}
-	c.writer, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.WriterID, c)
+	c.inputWriter, c.inputOffsetAtAttach, err = c.session.input.claimWriter(a.WriterID, c)
 	if err == nil && !a.Reconnect {
-		c.markActive()
+		c.markUserActive()
 	}
 	return err
 }
@@ -200,14 +200,14 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 		return
 	}
 
-	c.session.ackSpool()
+	c.session.updateSpoolRetention()
 	answer := frame.AttachedAnswer{
 		Session:      c.session.cfg.ID,
-		State:        c.session.info().State,
-		OldestOffset: st.Oldest,
-		EndOffset:    st.End,
+		State:        c.session.basicInfo().State,
+		OldestOffset: st.OldestOffset,
+		EndOffset:    st.EndOffset,
 		PTY:          c.session.cfg.PTY != nil,
-		AckEvery:     c.session.spool.AckInterval(),
+		AckEvery:     c.session.spool.AckIntervalBytes(),
 	}
 
 	answer.Window = frame.MaxWindow
@@ -220,24 +220,24 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 
 	answer.AcceptsInput = c.session.input != nil && c.session.input.stdin != nil
 	answer.StdinOffset = c.inputOffsetAtAttach
-	if c.writer != nil {
-		defer c.session.input.releaseWriter(c.writer, c)
+	if c.inputWriter != nil {
+		defer c.session.input.releaseWriter(c.inputWriter, c)
 	}
 
-	c.size = windowSize{a.Rows, a.Cols}
+	c.windowSize = windowSize{a.Rows, a.Cols}
 	if !a.Reconnect || c.session.attachedCount() == 1 {
-		c.session.terminal.resize(c.size)
+		c.session.terminal.resize(c.windowSize)
 	}
 
 	socket.GrowSendBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
-	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.End)
-	c.outbox.open(first, c.session.spool.Cursor(next))
+	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.EndOffset)
+	c.sendState.open(first, c.session.spool.Cursor(next))
 	received := make(chan struct{})
 
 	go func() { // this goroutine ends when the connection is closed below
 		defer close(received)
-		if err := c.receive(r, c.writer); err != nil {
-			c.fail(err)
+		if err := c.receiveLoop(r, c.inputWriter); err != nil {
+			c.queueFatalError(err)
 		} else {
 			close(c.clientLeft)
 			c.nc.Close()
@@ -248,19 +248,19 @@ func (c *conn) serveAttached(r *frame.Reader, a frame.AttachRequest) {
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
-	if c.outbox.sentExit && a.ConfirmsReceipt {
+	if c.sendState.sentExitStatus && a.ConfirmsReceipt {
 		<-received // session.drainClients limits this wait
 	}
-	if c.outbox.sentExit && !c.closedByHost.Load() { // Received can be lost when fleet exits, so the client's own close counts too
-		c.session.markRead(max(from, c.outbox.tail.unfilledGapEnd), st.Oldest)
+	if c.sendState.sentExitStatus && !c.closedByHost.Load() { // Received can be lost when fleet exits, so the client's own close counts too
+		c.session.createReadMarker(max(from, c.sendState.skipAhead.untranscribedGapEnd), st.OldestOffset)
 	}
 
 	c.nc.Close()
 	<-received
 }
 
-// receive processes the client's frames. It returns nil when the client has disconnected.
-func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
+// receiveLoop processes the client's frames. It returns nil when the client has disconnected.
+func (c *conn) receiveLoop(r *frame.Reader, w *inputWriter) error {
 	silence := time.AfterFunc(reconnectWindow, func() { c.setMissedHeartbeat(true) })
 	defer silence.Stop()
 
@@ -278,7 +278,7 @@ func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
 			return nil
 		}
 
-		if c.wasGoneDuringOutput(lastReceivedAt) {
+		if c.isStaleTerminal(lastReceivedAt) {
 			c.closedByHost.Store(true)
 			return nil // the client reconnects, and decides whether to resend its keys
 		}
@@ -304,22 +304,22 @@ func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
 				return errors.New("cannot accept input: the client attached without a writer name")
 			}
 
-			c.session.terminal.recordInput(data, c.size)
+			c.session.terminal.recordTypingAndResize(data, c.windowSize)
 			c.session.recordFocusReport(data)
 			if err := c.session.input.enqueue(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
 			}
 		case frame.Signal:
 			if c.session.cmd != nil {
-				c.session.cmd.job.signal(string(p)) // an attached client gets no answer to a signal
+				c.session.cmd.job.signalGroupByName(string(p)) // an attached client gets no answer to a signal
 			}
 		case frame.Resize:
 			rows, cols, err := frame.ParseResize(p)
 			if err != nil {
 				return err
 			}
-			c.size = windowSize{rows, cols}
-			c.session.terminal.resize(c.size)
+			c.windowSize = windowSize{rows, cols}
+			c.session.terminal.resize(c.windowSize)
 		case frame.Ack:
 			offset, err := frame.ParseOffset(p)
 			if err != nil {
@@ -327,7 +327,7 @@ func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
 			}
 			c.recordOutputAck(offset)
 		case frame.Received:
-			c.recordOutputAck(c.session.spool.State().End)
+			c.recordOutputAck(c.session.spool.State().EndOffset)
 			return nil
 		case frame.Ping:
 			if len(p) <= 64 {
@@ -339,11 +339,11 @@ func (c *conn) receive(r *frame.Reader, w *inputWriter) error {
 	}
 }
 
-// wasGoneDuringOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
+// isStaleTerminal reports whether a user's terminal has been gone for longer than any stall, while the program printed.
 // Keys from such a connection can arrive long after the client has given it up.
-func (c *conn) wasGoneDuringOutput(lastReceivedAt time.Time) bool {
-	isWindow := c.session.terminal != nil && c.request.Terminal && c.request.WriterID != ""
-	isOverdue := c.request.ConfirmsReceipt && time.Since(lastReceivedAt) > frame.HeartbeatInterval+frame.MaxStall
+func (c *conn) isStaleTerminal(lastReceivedAt time.Time) bool {
+	isWindow := c.session.terminal != nil && c.attachRequest.Terminal && c.attachRequest.WriterID != ""
+	isOverdue := c.attachRequest.ConfirmsReceipt && time.Since(lastReceivedAt) > frame.HeartbeatInterval+frame.MaxStall
 	return isWindow && isOverdue && c.session.lastOutputAt.Load() > lastReceivedAt.UnixNano() && !c.session.hasExited()
 }
 
@@ -355,12 +355,12 @@ func (c *conn) recordOutputAck(offset int64) {
 
 	c.ackedOffset.Store(offset)
 	c.session.lastDeliveryAt.Store(time.Now().UnixNano())
-	c.session.ackSpool()
-	if c.request.Tail {
+	c.session.updateSpoolRetention()
+	if c.attachRequest.Tail {
 		c.wakeSender()
 	}
-	if c.request.Terminal && c.reconnectTimeout() == 0 {
-		c.session.terminal.recordUserLeft()
+	if c.attachRequest.Terminal && c.reconnectTimeout() == 0 {
+		c.session.terminal.clearLastKeystroke()
 	}
 }
 
@@ -371,11 +371,11 @@ func (c *conn) appendPendingControl(b []byte) ([]byte, *frame.ErrorDetail) {
 	defer c.mu.Unlock()
 	b = append(b, c.pendingControl...)
 	c.pendingControl = c.pendingControl[:0]
-	if c.inputConsumed > c.inputAckSent {
-		b = frame.AppendOffset(b, frame.StdinAck, c.inputConsumed)
-		c.inputAckSent = c.inputConsumed
+	if c.inputBytesConsumed > c.inputBytesAcked {
+		b = frame.AppendOffset(b, frame.StdinAck, c.inputBytesConsumed)
+		c.inputBytesAcked = c.inputBytesConsumed
 	}
-	return b, c.failure
+	return b, c.errorToSend
 }
 
 // queueControl queues a control frame. It drops the frame if the queue is full, which happens when a client
@@ -397,24 +397,24 @@ func (c *conn) acknowledgeInput(consumed int64) {
 		return
 	}
 	c.mu.Lock()
-	c.inputConsumed = max(c.inputConsumed, consumed)
-	due := c.inputConsumed-c.inputAckSent >= frame.Window/4
+	c.inputBytesConsumed = max(c.inputBytesConsumed, consumed)
+	due := c.inputBytesConsumed-c.inputBytesAcked >= frame.Window/4
 	c.mu.Unlock()
 	if due {
 		c.wakeSender()
 	}
 }
 
-func (c *conn) fail(err error) {
+func (c *conn) queueFatalError(err error) {
 	c.mu.Lock()
-	c.failure = &frame.ErrorDetail{Code: wire.CodeBadRequest, Message: err.Error()}
+	c.errorToSend = &frame.ErrorDetail{Code: wire.CodeBadRequest, Message: err.Error()}
 	c.mu.Unlock()
 	c.wakeSender()
 }
 
 func (c *conn) wakeSender() {
 	select {
-	case c.wake <- struct{}{}:
+	case c.senderWake <- struct{}{}:
 	default:
 	}
 }

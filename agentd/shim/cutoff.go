@@ -40,8 +40,10 @@ func signalNumber(name string) syscall.Signal {
 	return unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
 }
 
-// EndsJob reports whether a request to send the named signal cuts off the session's job.
-func EndsJob(name string) bool { return slices.Contains(terminationSignals, signalNumber(name)) }
+// IsTerminationSignal reports whether a request to send the named signal cuts off the session's job.
+func IsTerminationSignal(name string) bool {
+	return slices.Contains(terminationSignals, signalNumber(name))
+}
 
 // RecordCutOff records why the job of the session in dir is cut off. The first cause is kept, and `first` reports
 // whether it is this one.
@@ -70,7 +72,7 @@ func endedByShutdown(dir, cause string, exit frame.ExitStatus) bool {
 		return false
 	}
 	if result, carried := ReadResult(filepath.Join(dir, ResultFile)); carried {
-		return result.Code == wire.OrderShutDown
+		return result.CauseCode == wire.OrderShutDown
 	}
 	if cause = cmp.Or(ReadCutOff(dir), cause); cause != "" {
 		return cause == wire.OrderShutDown
@@ -98,24 +100,24 @@ func (s *session) signal(name string) error {
 	switch sig := signalNumber(name); {
 	case s.cmd == nil:
 		return errJobEnded
-	case sig == unix.SIGTERM && !s.isDirRemoved() && HasMarker(s.cfg.Dir, StopFile):
+	case sig == unix.SIGTERM && !s.isDirRemoved() && HasMarker(s.cfg.SessionDir, StopFile):
 		return s.cmd.job.terminate(wire.OrderStopped)
-	case EndsJob(name):
-		return s.cmd.job.kill(sig)
+	case IsTerminationSignal(name):
+		return s.cmd.job.cutOffWithSignal(sig)
 	}
-	return s.cmd.job.signal(name)
+	return s.cmd.job.signalGroupByName(name)
 }
 
 // recordTermination tells agentd how far the end of the job has come.
 func (s *session) recordTermination(p terminationState) {
-	if p.cause == "" || s.isDirRemoved() {
+	if p.cutOffCause == "" || s.isDirRemoved() {
 		return
 	}
-	RecordCutOff(s.cfg.Dir, p.cause)
-	markSurvivors(s.cfg.Dir, p.hasSurvivors)
+	RecordCutOff(s.cfg.SessionDir, p.cutOffCause)
+	setSurvivorsMarker(s.cfg.SessionDir, p.hasSurvivors)
 }
 
-func markSurvivors(dir string, survivors bool) {
+func setSurvivorsMarker(dir string, survivors bool) {
 	if survivors {
 		CreateMarker(dir, SurvivorsFile)
 	} else {

@@ -12,7 +12,7 @@ import (
 // Output reaches a client in one of two ways. If the client has received everything so far,
 // the goroutine that reads the command's output sends it on directly from memory (deliver).
 // If the client lags behind, the client's own goroutine sends the contents of the spool until the
-// client has caught up (send).
+// client has caught up (sendLoop).
 //
 // outbox.cursor is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
@@ -28,35 +28,35 @@ const (
 // writeSize is how many bytes of stored output are batched into one write to a client.
 const writeSize = 2 * frame.MaxData
 
-// outbox tracks what has been sent to one client.
-type outbox struct {
+// sendState tracks what has been sent to one client.
+type sendState struct {
 	lock chan struct{} // a mutex with a timeout; the channel is full while the lock is held
 
-	cursor   *outputspool.Cursor // nil before the client is attached and after it has disconnected
-	unsent   []byte              // the rest of a frame that was sent only in part
-	tail     tailState
-	sentExit bool
+	cursor         *outputspool.Cursor // nil before the client is attached and after it has disconnected
+	unsent         []byte              // the rest of a frame that was sent only in part
+	skipAhead      skipAheadState
+	sentExitStatus bool
 
-	laggedAt atomic.Int64 // when deliver last timed out, Unix nanoseconds
+	deliverTimedOutAt atomic.Int64 // when deliver last timed out, Unix nanoseconds
 }
 
 // open sets the frames to send first, and the cursor for the output that follows.
-func (o *outbox) open(first []byte, from *outputspool.Cursor) {
+func (o *sendState) open(first []byte, from *outputspool.Cursor) {
 	o.lock <- struct{}{}
 	o.unsent, o.cursor = first, from
 	<-o.lock
 }
 
-func (o *outbox) close() {
+func (o *sendState) close() {
 	o.lock <- struct{}{}
 	o.cursor.Close()
 	o.cursor = nil
 	<-o.lock
 }
 
-// writeOutput writes output to the spool and then delivers it to the clients. It implements
+// spoolAndBroadcast writes output to the spool and then delivers it to the clients. It implements
 // outputWriter.
-func (s *session) writeOutput(stream byte, framed []byte) error {
+func (s *session) spoolAndBroadcast(stream byte, framed []byte) error {
 	for len(framed) > 0 {
 		var few [maxBatch][]byte
 		recs := few[:0]
@@ -64,7 +64,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 			recs = append(recs, framed[at+frame.DataHeadroom-outputspool.Headroom:min(at+slotSize, len(framed))])
 		}
 
-		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
+		// If the spool fills up, Append stores only some of the records. Deliver those before calling Append
 		// again, because the next call blocks until a client acknowledges output.
 		n, end, err := s.spool.Append(stream, recs...)
 		if err != nil {
@@ -76,22 +76,22 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 			if stream == outputspool.Stdout {
 				s.stdoutBytes.Add(int64(len(rec) - outputspool.Headroom))
 			}
-			for _, q := range s.terminal.scan(rec[outputspool.Headroom:]) {
-				s.answerQuery(q)
+			for _, q := range s.terminal.scanOutput(rec[outputspool.Headroom:]) {
+				s.answerOrDelegateQuery(q)
 			}
 		}
 
 		stored := min(n*slotSize, len(framed))
-		s.deliver(stream, framed[:stored], end)
+		s.broadcastOutput(stream, framed[:stored], end)
 		framed = framed[stored:]
 	}
 
 	return nil
 }
 
-// deliver sends `framed` to all clients. This output is already in the spool, and `end` is the spool
+// broadcastOutput sends `framed` to all clients. This output is already in the spool, and `end` is the spool
 // position just after it.
-func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) {
+func (s *session) broadcastOutput(stream byte, framed []byte, end outputspool.Position) {
 	var few [4]*conn
 	clients := few[:0]
 
@@ -115,20 +115,20 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 
 	until := time.Now().Add(deliverTimeout)
 	for _, c := range clients {
-		until = c.deliver(framed, from, end, until)
+		until = c.tryDirectSend(framed, from, end, until)
 	}
 }
 
-// deliver sends `framed`, which contains the output from offset `at` to `end`, directly to this client. The
+// tryDirectSend sends `framed`, which contains the output from offset `at` to `end`, directly to this client. The
 // client must accept at least one record before the deadline `until`. Each time it does, the deadline is
 // extended. If the client is too slow, or has not received all earlier output, deliver wakes sendLoop(), which
 // reads the output from the spool. deliver returns the deadline for the next client.
-func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until time.Time) time.Time {
-	o := &c.outbox
+func (c *conn) tryDirectSend(framed []byte, at int64, end outputspool.Position, until time.Time) time.Time {
+	o := &c.sendState
 	select {
 	case o.lock <- struct{}{}:
 	default:
-		if time.Since(time.Unix(0, o.laggedAt.Load())) < lagRetryDelay {
+		if time.Since(time.Unix(0, o.deliverTimedOutAt.Load())) < lagRetryDelay {
 			c.wakeSender()
 			return until
 		}
@@ -139,7 +139,7 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 		select {
 		case o.lock <- struct{}{}:
 		case <-t.C:
-			o.laggedAt.Store(time.Now().UnixNano())
+			o.deliverTimedOutAt.Store(time.Now().UnixNano())
 			c.wakeSender()
 			return until
 		}
@@ -149,7 +149,7 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 	switch {
 	case o.cursor != nil && end.Offset >= 0 && o.cursor.Offset() >= end.Offset: // sendLoop() has already read this output from the spool
 		return until
-	case o.cursor == nil || o.cursor.Offset() != at || len(o.unsent) > 0 || end.Offset < 0 || c.windowIsFull():
+	case o.cursor == nil || o.cursor.Offset() != at || len(o.unsent) > 0 || end.Offset < 0 || c.sendWindowIsFull():
 		c.wakeSender()
 		return until
 	}
@@ -177,25 +177,25 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 // sendLoop sends the output that deliver has not sent. It returns when the client has disconnected, or
 // has received all output and the exit status.
 func (c *conn) sendLoop() {
-	defer c.outbox.close()
+	defer c.sendState.close()
 	var buf []byte
 	for {
 		// Hold the lock until the client has caught up. This blocks deliver() and so pauses the command, for up
 		// to deliverTimeout. Otherwise the command could keep producing output, and a slower client would never
 		// catch up.
-		c.outbox.lock <- struct{}{}
+		c.sendState.lock <- struct{}{}
 		over := false
 		for again := true; again; {
-			again, over = c.catchUp(&buf)
+			again, over = c.sendBacklogOnce(&buf)
 		}
 
-		<-c.outbox.lock
+		<-c.sendState.lock
 		if over {
 			return
 		}
 
 		select {
-		case <-c.wake:
+		case <-c.senderWake:
 		case <-c.session.exited:
 		case <-c.clientLeft:
 			return
@@ -203,10 +203,10 @@ func (c *conn) sendLoop() {
 	}
 }
 
-// catchUp sends data that the client has not received yet, in at most one write. It returns again=true if
-// there may be more to send, and over=true if nothing more will follow. The caller holds the outbox lock.
-func (c *conn) catchUp(buf *[]byte) (again, over bool) {
-	o := &c.outbox
+// sendBacklogOnce sends data that the client has not received yet, in at most one write. It returns again=true if
+// there may be more to send, and over=true if nothing more will follow. The caller holds sendState.lock.
+func (c *conn) sendBacklogOnce(buf *[]byte) (again, over bool) {
+	o := &c.sendState
 	b, failure := c.appendPendingControl(append((*buf)[:0], o.unsent...))
 	o.unsent = o.unsent[:0]
 	defer func() { *buf = b }()
@@ -218,7 +218,7 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	}
 
 	b = c.skipIfBehind(b)
-	for len(b) < writeSize && !c.windowIsFull() { // collect several records for one write
+	for len(b) < writeSize && !c.sendWindowIsFull() { // collect several records for one write
 		chunk, ok, err := o.cursor.Next(frame.MaxData)
 		if err != nil {
 			c.nc.Write(frame.AppendJSON(b, frame.Error, frame.ErrorDetail{
@@ -246,18 +246,18 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	}
 
 	if !c.session.hasExited() {
-		o.laggedAt.Store(0)
+		o.deliverTimedOutAt.Store(0)
 		c.redrawIfCaughtUp()
 		return false, false
 	}
 
-	if o.cursor.Offset() < c.session.spool.State().End {
+	if o.cursor.Offset() < c.session.spool.State().EndOffset {
 		return true, false
 	}
 
 	b, _ = c.appendPendingControl(b)
 	_, err := c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.session.exit))
-	o.sentExit = err == nil
+	o.sentExitStatus = err == nil
 	return false, true
 }
 
@@ -270,7 +270,7 @@ func frameTypeOf(stream byte) frame.Type {
 
 func appendChunk(b []byte, chunk outputspool.Chunk) []byte {
 	if chunk.Data == nil {
-		return frame.AppendLost(b, chunk.Offset, chunk.To)
+		return frame.AppendLost(b, chunk.Offset, chunk.LostEndOffset)
 	}
 	return frame.AppendData(b, frameTypeOf(chunk.Stream), chunk.Offset, chunk.Data)
 }

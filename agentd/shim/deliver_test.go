@@ -17,7 +17,7 @@ import (
 )
 
 // newTestSession returns a session without a command. Its output is what the test passes to
-// writeOutput.
+// spoolAndBroadcast.
 func newTestSession(sp *outputspool.Spool) *session {
 	return &session{cfg: &Config{ID: "s_1"}, tokenDigest: secret.FromString("fx_t").Digest(), spool: sp,
 		conns: map[*conn]struct{}{}, connClosed: make(chan struct{}, 1), exited: make(chan struct{})}
@@ -44,7 +44,7 @@ func (s *session) connect(t *testing.T) net.Conn {
 	return near
 }
 
-// output returns data in the format in which a pump passes it to writeOutput.
+// output returns data in the format in which a pump passes it to spoolAndBroadcast.
 func output(data string) (framed []byte) {
 	for len(data) > 0 {
 		n := min(len(data), outputspool.MaxRecord)
@@ -68,7 +68,7 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 		begun := time.Now()
 		for range works / time.Millisecond {
 			time.Sleep(time.Millisecond)
-			if err := s.writeOutput(outputspool.Stdout, output("line\n")); err != nil {
+			if err := s.spoolAndBroadcast(outputspool.Stdout, output("line\n")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -136,14 +136,14 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 		go func() {
 			var err error
 			for range 4 * outputspool.MinLimit / batch {
-				err = errors.Join(err, s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", batch))))
+				err = errors.Join(err, s.spoolAndBroadcast(outputspool.Stdout, output(strings.Repeat("x", batch))))
 			}
 			done <- err
 		}()
 
 		synctest.Wait()
-		if end := s.spool.State().End; !s.spool.IsBlocked() || end%batch == 0 || got.Load() != end {
-			t.Errorf("the command waits: %v; the client has %d of %d bytes", s.spool.IsBlocked(), got.Load(), end)
+		if end := s.spool.State().EndOffset; !s.spool.IsAppendBlocked() || end%batch == 0 || got.Load() != end {
+			t.Errorf("the command waits: %v; the client has %d of %d bytes", s.spool.IsAppendBlocked(), got.Load(), end)
 		}
 
 		s.spool.AllowDropping()
@@ -188,7 +188,7 @@ func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 				synctest.Wait()
 				begun := time.Now()
 				for range 3 * outputspool.MinLimit / outputspool.MaxRecord {
-					if err := s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
+					if err := s.spoolAndBroadcast(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -231,7 +231,7 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 	s := newTestSession(sp)
 	const total = 4 * outputspool.MaxRecord
 	for range total / outputspool.MaxRecord {
-		if err := s.writeOutput(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
+		if err := s.spoolAndBroadcast(outputspool.Stdout, output(strings.Repeat("x", outputspool.MaxRecord))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -273,9 +273,9 @@ func (s *session) sentAll() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
-		c.outbox.lock <- struct{}{}
-		over := c.outbox.cursor == nil
-		<-c.outbox.lock
+		c.sendState.lock <- struct{}{}
+		over := c.sendState.cursor == nil
+		<-c.sendState.lock
 		if !over {
 			return false
 		}

@@ -116,10 +116,10 @@ func (c *scenario) run(dir string) error {
 
 	h := &machine{session: newTestSession(sp), listener: &pipeListener{come: make(chan net.Conn), closed: make(chan struct{})}}
 	s := h.session
-	s.cfg.Dir, s.listener, s.acceptDone = dir, h.listener, make(chan struct{})
+	s.cfg.SessionDir, s.listener, s.acceptDone = dir, h.listener, make(chan struct{})
 	s.wg.Go(func() {
 		defer close(s.acceptDone)
-		s.accept(h.listener)
+		s.acceptLoop(h.listener)
 	})
 
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -139,7 +139,7 @@ func (c *scenario) run(dir string) error {
 		}
 		outs.Wait()
 		sp.Close()
-		s.finish(wire.SessionExit{Code: 3}, "")
+		s.publishExit(wire.SessionExit{Code: 3}, "")
 		s.run()
 	})
 
@@ -168,7 +168,7 @@ func (s *session) write(stream byte, pieces []burst) {
 			for i := range data {
 				data[i] = written(stream, at+i)
 			}
-			if s.writeOutput(stream, output(string(data))) != nil {
+			if s.spoolAndBroadcast(stream, output(string(data))) != nil {
 				return
 			}
 			at, left = at+len(data), left-len(data)
@@ -354,7 +354,7 @@ func (d *dialer) serve(far net.Conn) {
 	select {
 	case d.listener.come <- &bufferedConn{far, io.MultiReader(hello, r)}:
 	case <-d.listener.closed:
-		Replay(far, frame.NewReader(r), "s_1", d.session.cfg.Dir)
+		Replay(far, frame.NewReader(r), "s_1", d.session.cfg.SessionDir)
 		far.Close()
 	}
 }

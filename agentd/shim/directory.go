@@ -32,7 +32,7 @@ const (
 	TranscriptFile = "transcript" // the saved screen of a session with a terminal
 )
 
-// Files in the directory of an order's session, if the order has a depot. See the packages upload and carry.
+// Files in the directory of an order's session, if the order has a depot. See the packages outputupload and orderrun.
 const (
 	UploadFile  = "upload"  // exists while something has yet to reach the depot
 	CarryFile   = "carry"   // tells the carrier which files travel
@@ -51,9 +51,9 @@ func RemoveWorkFiles(dir string) error {
 	return errors.Join(errs...)
 }
 
-// PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf
+// ReadHostPID returns the ID of the process that holds the session lock in dir. The ID is valid only while HostStateOf
 // returns StateAlive.
-func PID(dir string) (int, error) {
+func ReadHostPID(dir string) (int, error) {
 	b, err := durable.ReadPrivate(filepath.Join(dir, LockFile), 64)
 	if err != nil {
 		return 0, err
@@ -63,8 +63,8 @@ func PID(dir string) (int, error) {
 
 // Exit is the content of DIR/exit.
 type Exit struct {
-	End  int64 `json:"end"` // length of the whole output in bytes
-	Lost int64 `json:"lost"`
+	EndOffset int64 `json:"end"` // length of the whole output in bytes
+	LostBytes int64 `json:"lost"`
 	wire.SessionExit
 	StdoutBytes *int64 `json:"stdout_bytes,omitempty"` // see frame.ExitStatus
 }
@@ -83,19 +83,19 @@ func ReadExit(dir string) (*Exit, error) {
 	return &e, nil
 }
 
-// State tells whether a session host is alive.
-type State int
+// HostState tells whether a session host is alive.
+type HostState int
 
-// The states of a session host. Unclear means that the state cannot be determined. agentd may reuse or delete a
+// The states of a session host. StateUnknown means that the state cannot be determined. agentd may reuse or delete a
 // session's files only in the state StateGone.
 const (
-	StateUnknown State = iota
+	StateUnknown HostState = iota
 	StateAlive
 	StateGone
 )
 
-// StateOf reports whether the session host of the session in dir is alive.
-func StateOf(dir string) State {
+// HostStateOf reports whether the session host of the session in dir is alive.
+func HostStateOf(dir string) HostState {
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) { // retry read-only, or every ended session on a read-only disk would count as running
 		f, err = os.Open(filepath.Join(dir, LockFile))
@@ -119,7 +119,7 @@ func StateOf(dir string) State {
 }
 
 // lockSession locks the session's lock file until the session ends. It retries if the lock is busy, because
-// StateOf briefly takes a shared lock.
+// HostStateOf briefly takes a shared lock.
 func lockSession(f *os.File) error {
 	return filelock.WaitLock(context.Background(), f, 500*time.Millisecond, 5*time.Millisecond)
 }

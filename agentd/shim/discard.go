@@ -22,8 +22,8 @@ func StartDiscarder(pipe *os.File) (*os.Process, error) {
 	return cmd.Process, err
 }
 
-// discardOutputs gives each output pipe a reader for the time after the session.
-func (c *command) discardOutputs() {
+// startDiscarders gives each output pipe a reader for the time after the session.
+func (c *command) startDiscarders() {
 	if c.tty != nil {
 		return
 	}

@@ -14,7 +14,7 @@ import (
 // The session host gets the client's connection, together with the data that was already read from
 // it. The process that handed it over can then close its copy.
 func TestClientConnectionIsHandedOver(t *testing.T) { // R34
-	h := startSession(t, func(c *shim.Config) { c.Stdin, c.PTY = true, &wire.PTY{Term: "dumb", Rows: 24, Cols: 80} },
+	h := startSession(t, func(c *shim.Config) { c.HasStdin, c.PTY = true, &wire.PTY{Term: "dumb", Rows: 24, Cols: 80} },
 		"sh", "-c", `read a; read b; echo "$a, $b"`)
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {

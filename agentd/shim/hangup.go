@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// A session with Config.HangUp serves a program such as rsync, which cannot return to it. When its client is gone for
+// A session with Config.HangUpOnDisconnect serves a program such as rsync, which cannot return to it. When its client is gone for
 // good, the session host does what sshd does after a lost connection: it closes the command's input and output. The
 // client is gone for good if it says so when it leaves, or if no client has been attached for reconnectWindow.
 
 // startHangUpTimer starts the time in which a client must attach. The caller holds the mutex.
 func (s *session) startHangUpTimer(timeout time.Duration) {
 	s.stopHangUpTimer()
-	if s.cfg.HangUp && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
-		s.hangUpTimer = time.AfterFunc(timeout, s.hangUp)
+	if s.cfg.HangUpOnDisconnect && s.cmd != nil && s.exit == nil && s.attachedCountLocked() == 0 {
+		s.hangUpTimer = time.AfterFunc(timeout, s.hangUpIfUnattached)
 	}
 }
 
@@ -24,7 +24,7 @@ func (s *session) stopHangUpTimer() {
 	}
 }
 
-// reconnectTimeout says how long the client of a closed connection may take to reconnect. See firstReader for its last
+// reconnectTimeout says how long the client of a closed connection may take to reconnect. See firstPipeReader for its last
 // acknowledgement.
 func (c *conn) reconnectTimeout() time.Duration {
 	if c.ackedOffset.Load() == math.MaxInt64 {
@@ -33,7 +33,7 @@ func (c *conn) reconnectTimeout() time.Duration {
 	return reconnectWindow
 }
 
-func (s *session) hangUp() {
+func (s *session) hangUpIfUnattached() {
 	s.mu.Lock()
 	wanted := s.exit == nil && s.attachedCountLocked() == 0
 	s.hungUp = s.hungUp || wanted
@@ -51,7 +51,7 @@ func (s *session) releaseOutputs(inherited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if inherited && !s.hungUp {
-		s.cmd.discardOutputs()
+		s.cmd.startDiscarders()
 	}
 	s.cmd.closeOutputs()
 }

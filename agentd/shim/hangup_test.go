@@ -56,7 +56,7 @@ func TestSessionHangsUpThreeMinutesAfterItsLastClient(t *testing.T) {
 				}
 				defer stdout.Close()
 				s := newLimitedTestSession(t, dir)
-				s.cfg.HangUp = c.hangUp
+				s.cfg.HangUpOnDisconnect = c.hangUp
 				s.adoptCommand(&command{job: &job{}, stdin: stdin, outputs: []*os.File{stdout}})
 				c.client(t, s)
 

@@ -40,14 +40,14 @@ type inputWriter struct {
 	receivedEOF    bool      // the end of this writer's input has been received
 	conn           *conn     // nil while the writer is disconnected
 	disconnectedAt time.Time // when the last connection was closed
-	replies        replyFilter
+	replyFilter    duplicateReplyFilter
 }
 
 type inputItem struct {
-	from *inputWriter
-	data []byte
-	size int // how many of the writer's bytes this item stands for
-	eof  bool
+	from        *inputWriter
+	data        []byte
+	writerBytes int // how many of the writer's bytes this item stands for
+	eof         bool
 
 	pooledBuffer *bulkBuffer // holds the data if it is from bulkBuffers
 }
@@ -78,7 +78,7 @@ func (in *input) claimWriter(name string, c *conn) (*inputWriter, int64, error) 
 
 	w := in.writers[name]
 	if w == nil {
-		if len(in.writers) >= maxWriters && !in.evictWriter() {
+		if len(in.writers) >= maxWriters && !in.evictStaleWriter() {
 			return nil, 0, errTooManyWriters
 		}
 		w = &inputWriter{}
@@ -94,9 +94,9 @@ func (in *input) claimWriter(name string, c *conn) (*inputWriter, int64, error) 
 	return w, w.receivedBytes, nil
 }
 
-// evictWriter evicts one long-disconnected writer that has no unread input, and reports whether it found one. The
+// evictStaleWriter evicts one long-disconnected writer that has no unread input, and reports whether it found one. The
 // caller holds the mutex.
-func (in *input) evictWriter() bool {
+func (in *input) evictStaleWriter() bool {
 	oldest := ""
 	for name, w := range in.writers {
 		if w.conn == nil && w.consumedBytes == w.receivedBytes && (oldest == "" || w.disconnectedAt.Before(in.writers[oldest].disconnectedAt)) {
@@ -152,7 +152,7 @@ func (in *input) enqueue(w *inputWriter, c *conn, offset int64, data []byte, eof
 	switch {
 	case len(data) == 0:
 	case in.isTerminal:
-		in.queue = append(in.queue, inputItem{from: w, data: w.replies.filter(data), size: len(data)})
+		in.queue = append(in.queue, inputItem{from: w, data: w.replyFilter.filter(data), writerBytes: len(data)})
 	default:
 		in.queuePiped(w, data)
 	}
@@ -175,12 +175,12 @@ func (in *input) queuePiped(w *inputWriter, data []byte) {
 	if n := len(in.queue); n > 0 {
 		if last := &in.queue[n-1]; last.from == w && len(data) <= cap(last.data)-len(last.data) {
 			last.data = append(last.data, data...)
-			last.size += len(data)
+			last.writerBytes += len(data)
 			return
 		}
 	}
 
-	item := inputItem{from: w, size: len(data)}
+	item := inputItem{from: w, writerBytes: len(data)}
 	if len(data) >= frame.MaxData/4 {
 		item.pooledBuffer = bulkBuffers.Get().(*bulkBuffer)
 		item.data = item.pooledBuffer[:0]
@@ -189,15 +189,15 @@ func (in *input) queuePiped(w *inputWriter, data []byte) {
 	in.queue = append(in.queue, item)
 }
 
-// inject queues input of the session host itself, unless too much of it is unread.
-func (in *input) inject(from *inputWriter, text string) {
+// queueHostInput queues input of the session host itself, unless too much of it is unread.
+func (in *input) queueHostInput(from *inputWriter, text string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed || text == "" || from.receivedBytes-from.consumedBytes > maxUnreadReports {
 		return
 	}
 	from.receivedBytes += int64(len(text))
-	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), size: len(text)})
+	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), writerBytes: len(text)})
 	select {
 	case in.wake <- struct{}{}:
 	default:
@@ -247,7 +247,7 @@ func (in *input) run() {
 		}
 
 		in.mu.Lock()
-		next.from.consumedBytes += int64(next.size)
+		next.from.consumedBytes += int64(next.writerBytes)
 		next.from.conn.acknowledgeInput(next.from.consumedBytes)
 		in.mu.Unlock()
 		if err != nil { // the command has closed its input

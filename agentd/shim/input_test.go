@@ -30,7 +30,7 @@ func (*recordingWriter) Close() error { return nil }
 func newTestConn() *conn {
 	near, far := net.Pipe()
 	far.Close()
-	return &conn{nc: near, wake: make(chan struct{}, 1)}
+	return &conn{nc: near, senderWake: make(chan struct{}, 1)}
 }
 
 // A client that reconnects sends the end of its input again. The command must get it only once.
@@ -165,7 +165,7 @@ func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
 
 	queued := map[*inputWriter]int64{}
 	for _, item := range in.queue {
-		queued[item.from] += int64(item.size)
+		queued[item.from] += int64(item.writerBytes)
 	}
 	for name, from := range in.writers {
 		if queued[from] != from.receivedBytes {

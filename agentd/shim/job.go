@@ -34,20 +34,20 @@ var errJobEnded = errors.New("the command has already exited")
 // when it has no process left, so the session, and with it the order, runs as long as any of its work does.
 //
 // Only job.wait reaps children, and it holds the mutex to do so. While `exit` is nil, the command's PID therefore
-// cannot be reused, and signalling its process group is safe. See signalOthers for the remaining processes.
+// cannot be reused, and signalling its process group is safe. See signalRestOfJob for the remaining processes.
 type job struct {
 	leaderPID int    // the command's PID, which is also the ID of its process group
-	cgroup    string // the directory of the job's cgroup, or ""
+	cgroupDir string // the directory of the job's cgroup, or ""
 	wake      chan struct{}
-	// isUnfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
-	isUnfinished func() bool
-	// grace is the time between SIGTERM and SIGKILL.
-	grace time.Duration
-	// endsWithCommand means that the end of the command cuts off the job.
-	endsWithCommand bool
+	// carrierIsUnfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
+	carrierIsUnfinished func() bool
+	// killGrace is the time between SIGTERM and SIGKILL.
+	killGrace time.Duration
+	// cutOffOnCommandExit means that the end of the command cuts off the job.
+	cutOffOnCommandExit bool
 
 	mu          sync.Mutex
-	exit        *wire.SessionExit // how the command ended; nil until it is reaped
+	commandExit *wire.SessionExit // how the command ended; nil until it is reaped
 	ended       bool              // the job has ended and accepts no more signals
 	cutOffCause string            // why the job is cut off, or ""
 	sentSIGTERM bool              // the job has received SIGTERM
@@ -55,11 +55,11 @@ type job struct {
 }
 
 func newJob(leader int, cgroup string) *job {
-	return &job{leaderPID: leader, cgroup: cgroup, grace: KillAfter, wake: make(chan struct{}, 1)}
+	return &job{leaderPID: leader, cgroupDir: cgroup, killGrace: KillAfter, wake: make(chan struct{}, 1)}
 }
 
-// signal sends a signal to the command's process group, as a terminal does. It does not cut off the job.
-func (j *job) signal(name string) error {
+// signalGroupByName sends a signal to the command's process group, as a terminal does. It does not cut off the job.
+func (j *job) signalGroupByName(name string) error {
 	sig := signalNumber(name)
 	if sig == 0 {
 		return fmt.Errorf("unknown signal %q", name)
@@ -71,7 +71,7 @@ func (j *job) signal(name string) error {
 
 // signalGroup signals the command's process group. The caller holds the mutex.
 func (j *job) signalGroup(sig syscall.Signal) error {
-	if j.exit != nil {
+	if j.commandExit != nil {
 		return errJobEnded
 	}
 	err := unix.Kill(-j.leaderPID, sig)
@@ -91,8 +91,8 @@ func (j *job) signalAll(sig syscall.Signal) error {
 		signalled = j.leaderPID
 	}
 
-	reached := signalOthers(j.leaderPID, signalled, sig)
-	if sig == unix.SIGKILL && j.cgroup != "" && cgroup.Kill(j.cgroup) == nil {
+	reached := signalRestOfJob(j.leaderPID, signalled, sig)
+	if sig == unix.SIGKILL && j.cgroupDir != "" && cgroup.Kill(j.cgroupDir) == nil {
 		reached = true
 	}
 
@@ -107,8 +107,8 @@ func (j *job) signalAll(sig syscall.Signal) error {
 	return err
 }
 
-// kill cuts off the job with the signal that a person has chosen. The command decides whether it ends.
-func (j *job) kill(sig syscall.Signal) error {
+// cutOffWithSignal cuts off the job with the signal that a person has chosen. The command decides whether it ends.
+func (j *job) cutOffWithSignal(sig syscall.Signal) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
@@ -119,7 +119,7 @@ func (j *job) kill(sig syscall.Signal) error {
 		return err
 	}
 
-	j.cutOff(wire.OrderKilled)
+	j.setCutOffCause(wire.OrderKilled)
 	if sig == unix.SIGKILL {
 		j.scheduleKill(0)
 	}
@@ -136,14 +136,14 @@ func (j *job) terminate(cause string) error {
 	}
 	if j.killAt.IsZero() {
 		j.signalAll(unix.SIGTERM) // processes that refuse it become survivors
-		j.cutOff(cause)
-		j.scheduleKill(j.grace)
+		j.setCutOffCause(cause)
+		j.scheduleKill(j.killGrace)
 	}
 	return nil
 }
 
-// cutOff keeps the first cause, and makes job.wait look at the job again. The caller holds the mutex.
-func (j *job) cutOff(cause string) {
+// setCutOffCause keeps the first cause, and makes job.wait look at the job again. The caller holds the mutex.
+func (j *job) setCutOffCause(cause string) {
 	if j.cutOffCause == "" {
 		j.cutOffCause = cause
 	}
@@ -162,16 +162,16 @@ func (j *job) scheduleKill(d time.Duration) {
 
 // terminationState says how far the end of a job has come.
 type terminationState struct {
-	cause        string // why the job is cut off, or ""
+	cutOffCause  string // why the job is cut off, or ""
 	hasSurvivors bool
 }
 
 // wait waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
 // terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. wait calls
-// terminalReport() whenever the progress has changed.
+// report() whenever the progress has changed.
 func (j *job) wait(from signals, limit time.Duration, report func(terminationState)) (_ wire.SessionExit, cause string) {
 	var timeout, again <-chan time.Time
-	if limit > 0 && j.isUnfinished == nil {
+	if limit > 0 && j.carrierIsUnfinished == nil {
 		timeout = time.After(limit)
 	}
 
@@ -179,8 +179,8 @@ func (j *job) wait(from signals, limit time.Duration, report func(terminationSta
 	var warned time.Time // when the session host itself got SIGTERM
 	for {
 		now, delay, over := j.reapAndSignal()
-		if over && now.cause == "" && (len(from.sigterms) > 0 || time.Since(warned) < shutdownGrace) {
-			now.cause = wire.OrderShutDown
+		if over && now.cutOffCause == "" && (len(from.sigterms) > 0 || time.Since(warned) < shutdownGrace) {
+			now.cutOffCause = wire.OrderShutDown
 		}
 
 		if now != reported {
@@ -189,7 +189,7 @@ func (j *job) wait(from signals, limit time.Duration, report func(terminationSta
 		}
 
 		if over {
-			return *j.exit, now.cause
+			return *j.commandExit, now.cutOffCause
 		}
 		if delay > 0 {
 			again = time.After(delay)
@@ -218,26 +218,26 @@ func (j *job) reapAndSignal() (_ terminationState, delay time.Duration, over boo
 	defer j.mu.Unlock()
 
 	hasChildren := reap(func(pid int, exit wire.SessionExit) {
-		if pid == j.leaderPID && j.exit == nil {
-			j.exit = &exit
+		if pid == j.leaderPID && j.commandExit == nil {
+			j.commandExit = &exit
 		}
 	})
 
-	if j.exit != nil && j.cutOffCause == "" && (j.endsWithCommand || (j.isUnfinished != nil && j.isUnfinished())) {
+	if j.commandExit != nil && j.cutOffCause == "" && (j.cutOffOnCommandExit || (j.carrierIsUnfinished != nil && j.carrierIsUnfinished())) {
 		j.cutOffCause = causeAbandoned
 	}
 
-	now := terminationState{cause: j.cutOffCause}
-	if j.exit != nil {
+	now := terminationState{cutOffCause: j.cutOffCause}
+	if j.commandExit != nil {
 		if j.cutOffCause == "" || !hasProcessesLeft(j.leaderPID, hasChildren) {
 			j.ended = true
-			j.exit.At = wire.Time{Time: time.Now()}
+			j.commandExit.At = wire.Time{Time: time.Now()}
 			return now, 0, true
 		}
 		if !j.sentSIGTERM { // a shell's background processes ignore SIGINT and SIGQUIT
 			j.signalAll(unix.SIGTERM)
 		}
-		j.scheduleKill(j.grace)
+		j.scheduleKill(j.killGrace)
 	}
 
 	if j.killAt.IsZero() {

@@ -7,7 +7,7 @@ import (
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
 // client, and may have a time limit. The session host handles both (see job.wait), so they work even while agentd is down.
-// The command is also killed if the session host dies (see killGroupOnExit). Otherwise it could exceed its time limit, and run at
+// The command is also killed if the session host dies (see killGroupIfHostDies). Otherwise it could exceed its time limit, and run at
 // the same time as orders that must wait for it to end.
 
 // queueWithEOF queues data for the command's standard input, followed by EOF.
@@ -22,9 +22,9 @@ func (in *input) queueWithEOF(data []byte) {
 	}
 }
 
-// FlushOutput writes the session's files to disk, so that the output of an order that has an exit record survives a
+// SyncSessionFiles writes the session's files to disk, so that the output of an order that has an exit record survives a
 // power cut. It ignores errors, because the order's result must not depend on its output.
-func FlushOutput(dir string) {
+func SyncSessionFiles(dir string) {
 	flush := func(path string) {
 		if f, err := os.Open(path); err == nil {
 			f.Sync()

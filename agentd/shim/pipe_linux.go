@@ -16,11 +16,11 @@ func enlargePipe(f *os.File, n int) {
 	}
 }
 
-// killGroupOnExit makes the kernel kill a process group if this process dies before it calls release. It uses a pipe whose ends
+// killGroupIfHostDies makes the kernel kill a process group if this process dies before it calls release. It uses a pipe whose ends
 // are both open in this process. When one end is closed, the kernel sends SIGKILL to the group that is registered on
 // the other end (see F_SETOWN and F_SETSIG in fcntl(2)). The group is registered on both ends, because either end can
 // be closed first when this process dies. If the pipe cannot be created, it has no effect.
-func killGroupOnExit(group int) (release func()) {
+func killGroupIfHostDies(group int) (release func()) {
 	var ends [2]int
 	if unix.Pipe2(ends[:], unix.O_CLOEXEC) != nil {
 		return func() {}

@@ -7,5 +7,5 @@ import "os"
 // enlargePipe does nothing, because only Linux lets a program choose the size of a pipe.
 func enlargePipe(*os.File, int) {}
 
-// killGroupOnExit does nothing, because only Linux lets a program choose the signal that a pipe sends.
-func killGroupOnExit(int) (release func()) { return func() {} }
+// killGroupIfHostDies does nothing, because only Linux lets a program choose the signal that a pipe sends.
+func killGroupIfHostDies(int) (release func()) { return func() {} }

@@ -22,7 +22,7 @@ import (
 const (
 	// placeholderArg is the flag that makes agentd-shim a placeholder.
 	placeholderArg = "--placeholder"
-	// placeholderFD is the pipe on which a placeholder reads its launchPlan.
+	// placeholderFD is the pipe on which a placeholder reads its placeholderPlan.
 	placeholderFD = 3
 	// placeholderDelay is how long a lookup can take without a placeholder. It is no deadline: automounts and sleeping disks are slow.
 	placeholderDelay = time.Second
@@ -30,12 +30,12 @@ const (
 	stopPollInterval = 200 * time.Millisecond
 )
 
-// launchPlan tells a placeholder what to execute, or how to fail.
-type launchPlan struct {
-	Dir     wire.Exact        `json:"dir"`
-	Path    wire.Exact        `json:"path"`
-	Argv    byteStrings       `json:"argv"`
-	Failure *wire.SessionExit `json:"failure,omitempty"`
+// placeholderPlan tells a placeholder what to execute, or how to fail.
+type placeholderPlan struct {
+	WorkDir     wire.Exact        `json:"dir"`
+	Path        wire.Exact        `json:"path"`
+	Argv        byteStrings       `json:"argv"`
+	FailureExit *wire.SessionExit `json:"failure,omitempty"`
 }
 
 // startPlaceholder starts the process of a command whose lookup is still pending.
@@ -54,8 +54,8 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 	atRoot := *c
 	atRoot.Cwd = "/"
 	argv := []string{self, placeholderArg}
-	if c.Carrier != "" {
-		argv = append(argv, c.Dir)
+	if c.CarrierPath != "" {
+		argv = append(argv, c.SessionDir)
 	}
 
 	cmd, err := launchInCgroup(&atRoot, self, argv, theirs)
@@ -68,48 +68,48 @@ func startPlaceholder(c *Config, pending <-chan programLookup) (*command, error)
 	go func(c Config) { // if this hangs, the session host exits after the session
 		defer ours.Close()
 		json.NewEncoder(ours).Encode(awaitPlan(&c, pending)) // ignore the error: a signal may have ended the placeholder
-	}(Config{Dir: c.Dir, Cwd: c.Cwd, Carrier: c.Carrier, TimeoutS: c.TimeoutS})
+	}(Config{SessionDir: c.SessionDir, Cwd: c.Cwd, CarrierPath: c.CarrierPath, TimeoutS: c.TimeoutS})
 	return cmd, nil
 }
 
-func awaitPlan(c *Config, pending <-chan programLookup) launchPlan {
-	if c.Carrier == "" {
+func awaitPlan(c *Config, pending <-chan programLookup) placeholderPlan {
+	if c.CarrierPath == "" {
 		return launchPlanFor(c, <-pending)
 	}
 
-	found, cause := awaitForCarrier(c, pending)
+	found, cause := awaitCarrierLookup(c, pending)
 	plan := launchPlanFor(c, found)
 	if cause != "" {
-		plan.Failure.Code = ExitBeforeStart(cause)
+		plan.FailureExit.Code = ExitCodeBeforeStart(cause)
 	}
-	if plan.Failure != nil { // without a result, agentd would start another carrier
-		Result{Exit: plan.Failure.Code, Code: cause}.Write(filepath.Join(c.Dir, ResultFile))
+	if plan.FailureExit != nil { // without a result, agentd would start another carrier
+		Result{ExitCode: plan.FailureExit.Code, CauseCode: cause}.Write(filepath.Join(c.SessionDir, ResultFile))
 	}
 	return plan
 }
 
-func launchPlanFor(c *Config, found programLookup) launchPlan {
+func launchPlanFor(c *Config, found programLookup) placeholderPlan {
 	if found.err != nil {
-		return launchPlan{Failure: new(startFailureExit(found.err))}
+		return placeholderPlan{FailureExit: new(startFailureExit(found.err))}
 	}
-	return launchPlan{Dir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv}
+	return placeholderPlan{WorkDir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv}
 }
 
-// ErrNoResponse means that a command was cut off before it could start.
-var ErrNoResponse = errors.New("a file system that the order needs did not respond")
+// ErrFileSystemUnresponsive means that a command was cut off before it could start.
+var ErrFileSystemUnresponsive = errors.New("a file system that the order needs did not respond")
 
-// ExitBeforeStart returns the exit code of an order that ended with ErrNoResponse. A timeout then says nothing about the
+// ExitCodeBeforeStart returns the exit code of an order that ended with ErrFileSystemUnresponsive. A timeout then says nothing about the
 // order's script, and must not count against a release's version.
-func ExitBeforeStart(cause string) int {
+func ExitCodeBeforeStart(cause string) int {
 	if cause == wire.OrderTimedOut {
 		return wire.ExitNotRun
 	}
 	return wire.ExitCutOff
 }
 
-// awaitForCarrier applies the order's time limit and stop requests, as the carrier will once it runs: a carrier's job gets
-// neither (see IsUnfinished). If one of them ends the wait, awaitForCarrier returns ErrNoResponse and the cause.
-func awaitForCarrier(c *Config, pending <-chan programLookup) (_ programLookup, cause string) {
+// awaitCarrierLookup applies the order's time limit and stop requests, as the carrier will once it runs: a carrier's job gets
+// neither (see IsUnfinished). If one of them ends the wait, awaitCarrierLookup returns ErrFileSystemUnresponsive and the cause.
+func awaitCarrierLookup(c *Config, pending <-chan programLookup) (_ programLookup, cause string) {
 	var limit <-chan time.Time
 	if c.TimeoutS > 0 {
 		limit = time.After(time.Duration(c.TimeoutS * float64(time.Second)))
@@ -120,11 +120,11 @@ func awaitForCarrier(c *Config, pending <-chan programLookup) (_ programLookup, 
 		case found := <-pending:
 			return found, ""
 		case <-limit:
-			return programLookup{err: ErrNoResponse}, wire.OrderTimedOut
+			return programLookup{err: ErrFileSystemUnresponsive}, wire.OrderTimedOut
 		case <-time.After(stopPollInterval):
 		}
-		if stops := ReadStops(c.Dir); len(stops) > 0 {
-			return programLookup{err: ErrNoResponse}, stops[0]
+		if stops := ReadStopCauses(c.SessionDir); len(stops) > 0 {
+			return programLookup{err: ErrFileSystemUnresponsive}, stops[0]
 		}
 	}
 }
@@ -133,40 +133,40 @@ func awaitForCarrier(c *Config, pending <-chan programLookup) (_ programLookup, 
 // only on failure.
 func placeholderMain(args []string) (exit int) {
 	if len(args) > 0 {
-		stopOnInterrupt(args[0])
+		recordStopOnInterrupt(args[0])
 	}
 
 	pipe := os.NewFile(placeholderFD, "plan")
-	var plan launchPlan
+	var plan placeholderPlan
 	err := json.NewDecoder(io.LimitReader(pipe, maxConfig)).Decode(&plan)
 	pipe.Close()
 
 	switch {
 	case err != nil:
-		plan.Failure = new(startFailureExit(fmt.Errorf("the session host exited before the command could start: %w", err)))
-	case plan.Failure == nil:
-		plan.Failure = new(startFailureExit(plan.execute()))
+		plan.FailureExit = new(startFailureExit(fmt.Errorf("the session host exited before the command could start: %w", err)))
+	case plan.FailureExit == nil:
+		plan.FailureExit = new(startFailureExit(plan.execute()))
 	}
 
-	fmt.Fprintln(os.Stderr, "fleet:", plan.Failure.Error)
-	return plan.Failure.Code
+	fmt.Fprintln(os.Stderr, "fleet:", plan.FailureExit.Error)
+	return plan.FailureExit.Code
 }
 
-// stopOnInterrupt turns an attached client's interrupt into a request to stop, as a carrier does. If the placeholder just
+// recordStopOnInterrupt turns an attached client's interrupt into a request to stop, as a carrier does. If the placeholder just
 // exited, agentd would start another carrier. The goroutine ends with the process.
-func stopOnInterrupt(dir string) {
+func recordStopOnInterrupt(dir string) {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
 	go func() {
 		for range interrupts {
-			RecordStop(dir, wire.OrderKilled, time.Now())
+			RecordStopRequest(dir, wire.OrderKilled, time.Now())
 		}
 	}()
 }
 
 // execute returns only on failure.
-func (p launchPlan) execute() error {
-	if err := os.Chdir(string(p.Dir)); err != nil {
+func (p placeholderPlan) execute() error {
+	if err := os.Chdir(string(p.WorkDir)); err != nil {
 		return err
 	}
 	return StartLikeShell(string(p.Path), p.Argv, Exec)

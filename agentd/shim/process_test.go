@@ -48,13 +48,13 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 	})
 
 	h := &sessionHost{t: t, cfg: shim.Config{
-		ID:     "s_1",
-		Dir:    dir,
-		Socket: dir + "/s",
-		Token:  "fx_t",
-		Argv:   argv,
-		Cwd:    "/",
-		Env:    []string{"PATH=" + os.Getenv("PATH"), "TERM=dumb"},
+		ID:         "s_1",
+		SessionDir: dir,
+		Socket:     dir + "/s",
+		Token:      "fx_t",
+		Argv:       argv,
+		Cwd:        "/",
+		Env:        []string{"PATH=" + os.Getenv("PATH"), "TERM=dumb"},
 	}}
 
 	if change != nil {
@@ -247,11 +247,11 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 // An uninstall removes the session's directory but leaves its command running. The session must still end normally.
 // It must not write to a new directory at the same path, which could belong to another account.
 func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
-	h := startSession(t, func(c *shim.Config) { c.Stdin, c.Limit = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
+	h := startSession(t, func(c *shim.Config) { c.HasStdin, c.OutputLimitBytes = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
 	c := h.attached(frame.AttachRequest{WriterID: "w"})
 	defer c.Close()
 
-	if err := errors.Join(os.RemoveAll(h.cfg.Dir), os.MkdirAll(h.cfg.Dir+"/"+shim.SpoolDir, 0o700)); err != nil {
+	if err := errors.Join(os.RemoveAll(h.cfg.SessionDir), os.MkdirAll(h.cfg.SessionDir+"/"+shim.SpoolDir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
@@ -273,7 +273,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	}
 
 	h.waitUntilIdle()
-	if err := errors.Join(os.Remove(h.cfg.Dir+"/"+shim.SpoolDir), os.Remove(h.cfg.Dir)); err != nil {
+	if err := errors.Join(os.Remove(h.cfg.SessionDir+"/"+shim.SpoolDir), os.Remove(h.cfg.SessionDir)); err != nil {
 		t.Errorf("the session has written to the new directory: %v", err)
 	}
 }
@@ -285,7 +285,7 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	record, err := json.Marshal(shim.Exit{End: 100, Lost: 100, SessionExit: wire.SessionExit{Code: 4}})
+	record, err := json.Marshal(shim.Exit{EndOffset: 100, LostBytes: 100, SessionExit: wire.SessionExit{Code: 4}})
 	if err == nil {
 		err = os.WriteFile(dir+"/"+shim.ExitFile, record, 0o600)
 	}
@@ -350,7 +350,7 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 // same client reconnects, or the connection would block the command until a timeout.
 func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	const total = 4_000_000
-	h := startSession(t, func(c *shim.Config) { c.Limit = 1 << 20 }, "head", "-c", strconv.Itoa(total), "/dev/zero")
+	h := startSession(t, func(c *shim.Config) { c.OutputLimitBytes = 1 << 20 }, "head", "-c", strconv.Itoa(total), "/dev/zero")
 	dead := h.attached(frame.AttachRequest{ClientID: "one"}) // this client reads and acknowledges nothing
 	defer dead.Close()
 
@@ -381,7 +381,7 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 
 // The session must end with its shell, even if a background job keeps the terminal open.
 func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
-	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
+	h := startSession(t, func(c *shim.Config) { c.PTY, c.HasStdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap "" HUP; read x; sleep 1000 & echo "job $!."; exit 3`)
 	c := h.attached(frame.AttachRequest{WriterID: "w", ClientID: "w"})
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
@@ -404,13 +404,13 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 		t.Errorf("the job was killed too: %v", err)
 	}
 
-	if e, err := shim.ReadExit(h.cfg.Dir); err != nil || e.Code != 3 || e.End != int64(len(out)) {
+	if e, err := shim.ReadExit(h.cfg.SessionDir); err != nil || e.Code != 3 || e.EndOffset != int64(len(out)) {
 		t.Errorf("ReadExit: got %+v, error %v; want code 3 at the end of the output", e, err)
 	}
 }
 
 func TestResizeReachesTerminal(t *testing.T) {
-	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
+	h := startSession(t, func(c *shim.Config) { c.PTY, c.HasStdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap 'stty size; exit' WINCH; stty size; while :; do sleep 0.05; done`)
 	c := h.attached(frame.AttachRequest{WriterID: "w"})
 	defer c.Close()
@@ -476,7 +476,7 @@ func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
 
 	go func() { // this goroutine ends when the connection is closed
 		defer far.Close()
-		shim.Replay(far, frame.NewReader(far), h.cfg.ID, h.cfg.Dir)
+		shim.Replay(far, frame.NewReader(far), h.cfg.ID, h.cfg.SessionDir)
 	}()
 
 	near.SetDeadline(time.Now().Add(waitTimeout))

@@ -15,8 +15,8 @@ import (
 // maxPollInterval is the longest delay between two polls of a job that is ending. No signal announces its end.
 const maxPollInterval = 50 * time.Millisecond
 
-// adoptOrphans does nothing.
-func adoptOrphans() {}
+// becomeSubreaper does nothing.
+func becomeSubreaper() {}
 
 // processGroups returns the process groups in the command's POSIX session.
 func processGroups(leader int) (found []int) {
@@ -31,9 +31,9 @@ func processGroups(leader int) (found []int) {
 	return found
 }
 
-// signalOthers signals and continues the job's processes outside the process group `except`. It reports whether it
+// signalRestOfJob signals and continues the job's processes outside the process group `except`. It reports whether it
 // reached any.
-func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
+func signalRestOfJob(leader, except int, sig syscall.Signal) (reached bool) {
 	for _, group := range processGroups(leader) {
 		if group != except && unix.Kill(-group, sig) == nil {
 			unix.Kill(-group, unix.SIGCONT)

@@ -18,8 +18,8 @@ import (
 // maxPollInterval is the longest delay between two polls of a job that is ending. SIGCHLD announces its end anyway.
 const maxPollInterval = KillAfter
 
-// adoptOrphans makes this process a subreaper.
-func adoptOrphans() { unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
+// becomeSubreaper makes this process a subreaper.
+func becomeSubreaper() { unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 // process is a line of /proc/PID/stat. See proc_pid_stat(5).
 type process struct {
@@ -148,9 +148,9 @@ func (p process) signal(sig syscall.Signal) bool {
 	return true
 }
 
-// signalOthers signals and continues the job's processes outside the process group `except`. It reports whether it
+// signalRestOfJob signals and continues the job's processes outside the process group `except`. It reports whether it
 // reached any.
-func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
+func signalRestOfJob(leader, except int, sig syscall.Signal) (reached bool) {
 	job, _ := jobProcesses(leader)
 	for _, p := range job {
 		if p.group != except && p.signal(sig) {

@@ -16,7 +16,7 @@ const (
 	elfMagic = "\x7fELF"
 )
 
-// StartLikeShell starts a program by calling startSessionCommand(), and handles a refusal of execve(2) as a shell does. /bin/sh runs
+// StartLikeShell starts a program by calling start(), and handles a refusal of execve(2) as a shell does. /bin/sh runs
 // a text file that has no #! line. For other files, the error names the cause, and wraps the system's error.
 func StartLikeShell(path string, argv []string, start func(path string, argv []string) error) error {
 	err := start(path, argv)
@@ -25,7 +25,7 @@ func StartLikeShell(path string, argv []string, start func(path string, argv []s
 		return err
 	}
 	head := readHead(path)
-	if errno == syscall.ENOEXEC && isShellScript(head) {
+	if errno == syscall.ENOEXEC && shouldRunWithSh(head) {
 		return start("/bin/sh", append([]string{"sh", path}, argv[1:]...))
 	}
 	return &startError{text: path + ": " + explainExecError(errno, head), errno: errno}
@@ -69,12 +69,12 @@ func isBinary(head []byte) bool {
 	return bytes.HasPrefix(head, []byte(elfMagic)) || bytes.IndexByte(first, 0) >= 0
 }
 
-// isShellScript reports whether a file that the kernel does not recognize is meant for /bin/sh.
-func isShellScript(head []byte) bool {
+// shouldRunWithSh reports whether a file that the kernel does not recognize is meant for /bin/sh.
+func shouldRunWithSh(head []byte) bool {
 	if head == nil || isBinary(head) {
 		return false
 	}
-	named, err := interpreter(head)
+	named, err := parseShebang(head)
 	return err == nil && named[0] == "/bin/sh"
 }
 
@@ -89,12 +89,12 @@ func explainExecError(errno syscall.Errno, head []byte) string {
 	case errno == syscall.ENOEXEC && isBinary(head):
 		return "cannot execute this binary: it is damaged, or was built for another processor or operating system"
 	case errno == syscall.ENOENT && bytes.HasPrefix(head, []byte(elfMagic)):
-		return "the program needs " + loaderOf(head) + ", which is missing: it was built for another C library or processor"
+		return "the program needs " + describeLoader(head) + ", which is missing: it was built for another C library or processor"
 	case errno != syscall.ENOENT && errno != syscall.ENOEXEC && errno != syscall.EACCES:
 		return errno.Error()
 	}
 
-	named, err := interpreter(head)
+	named, err := parseShebang(head)
 	switch {
 	case err != nil:
 		return err.Error()
@@ -105,8 +105,8 @@ func explainExecError(errno syscall.Errno, head []byte) string {
 	return errno.Error()
 }
 
-// loaderOf names the dynamic loader of an ELF program. Its path follows the program headers, between NUL bytes.
-func loaderOf(head []byte) string {
+// describeLoader names the dynamic loader of an ELF program. Its path follows the program headers, between NUL bytes.
+func describeLoader(head []byte) string {
 	for text := range bytes.SplitSeq(head, []byte{0}) {
 		if bytes.HasPrefix(text, []byte("/")) && bytes.Contains(text, []byte("/ld")) {
 			return fmt.Sprintf("the loader %q", text)

@@ -33,7 +33,7 @@ func TestExecutableFilesStartAsInAShell(t *testing.T) {
 			h := startSession(t, nil, file, "7")
 			h.waitUntilIdle()
 
-			record, err := os.ReadFile(h.cfg.Dir + "/" + shim.ExitFile)
+			record, err := os.ReadFile(h.cfg.SessionDir + "/" + shim.ExitFile)
 			if err != nil || frame.ParseJSON(record, &exit) != nil {
 				t.Fatalf("exit record: got record %s, error %v; want valid JSON", record, err)
 			}
@@ -62,9 +62,9 @@ func TestBackgroundProcessCanWriteAfterTheSession(t *testing.T) { // R34
 
 func TestHangUpClosesInputAndOutput(t *testing.T) {
 	hangUp := func(c *shim.Config) {
-		c.HangUp = true
-		c.Stdin = true
-		c.Limit = 1 << 20
+		c.HangUpOnDisconnect = true
+		c.HasStdin = true
+		c.OutputLimitBytes = 1 << 20
 	}
 
 	for _, program := range []string{"cat", "yes"} {

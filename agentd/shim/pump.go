@@ -14,14 +14,14 @@ const (
 	// pipeSize is the pipe size, in bytes, for a command that writes a lot of output. It lets the command
 	// keep writing while a batch is stored and sent.
 	pipeSize = 1 << 20
-	// maxFinalRead limits how many more bytes are read from each output stream after pumps.stop is called. It
+	// maxFinalRead limits how many more bytes are read from each output stream after pumps.requestStop is called. It
 	// must exceed the pipe's capacity, so that no buffered output is lost.
 	maxFinalRead = 2 * pipeSize
 )
 
 // pumps copy the command's outputs to an outputWriter, with one goroutine for each output.
 //
-// A pump never discards output that it has read. After stop(), it reads on until it reaches maxFinalRead or
+// A pump never discards output that it has read. After requestStop(), it reads on until it reaches maxFinalRead or
 // no more output is available. The time that a write takes does not count as idle time, because the command may
 // produce more output meanwhile.
 type pumps struct {
@@ -35,10 +35,10 @@ type pumps struct {
 	stopping     bool
 }
 
-// outputWriter stores output. `framed` holds the used slots of a batch. writeOutput may overwrite the header
+// outputWriter stores output. `framed` holds the used slots of a batch. spoolAndBroadcast may overwrite the header
 // space at the start of each slot.
 type outputWriter interface {
-	writeOutput(stream byte, framed []byte) error
+	spoolAndBroadcast(stream byte, framed []byte) error
 }
 
 // startPumps starts copying the command's output.
@@ -46,7 +46,7 @@ func (c *command) startPumps(s outputWriter) *pumps {
 	p := &pumps{outputs: c.outputs, sink: s, allDone: make(chan struct{}), waitingSince: make([]time.Time, len(c.outputs)), done: make([]bool, len(c.outputs))}
 	var wg sync.WaitGroup
 	for i := range c.outputs {
-		wg.Go(func() { p.run(i) })
+		wg.Go(func() { p.pumpStream(i) })
 	}
 	go func() { // this goroutine ends when all pumps have ended; the caller stops them
 		defer close(p.allDone)
@@ -55,16 +55,16 @@ func (c *command) startPumps(s outputWriter) *pumps {
 	return p
 }
 
-func (p *pumps) run(i int) {
+func (p *pumps) pumpStream(i int) {
 	defer p.markDone(i)
 	f, b := p.outputs[i], newOutputBatch(1)
 	take := func(framed []byte) bool {
-		return len(framed) == 0 || p.sink.writeOutput(outputspool.Stdout+byte(i), framed) == nil
+		return len(framed) == 0 || p.sink.spoolAndBroadcast(outputspool.Stdout+byte(i), framed) == nil
 	}
 
-	for p.startWaiting(i) {
+	for p.markWaiting(i) {
 		framed, err := b.read(f, false)
-		p.stopWaiting(i)
+		p.clearWaiting(i)
 		if !take(framed) || (err != nil && !os.IsTimeout(err)) {
 			return
 		}
@@ -74,7 +74,7 @@ func (p *pumps) run(i int) {
 		}
 	}
 
-	f.SetReadDeadline(time.Time{}) // stop() has set a deadline in the past, which would make every read fail
+	f.SetReadDeadline(time.Time{}) // requestStop() has set a deadline in the past, which would make every read fail
 	for got := 0; got < maxFinalRead; {
 		framed, err := b.read(f, true)
 		if err != nil || !take(framed) {
@@ -84,8 +84,8 @@ func (p *pumps) run(i int) {
 	}
 }
 
-// startWaiting records that a pump waits for output. It returns false if the pump must stop.
-func (p *pumps) startWaiting(i int) bool {
+// markWaiting records that a pump waits for output. It returns false if the pump must stop.
+func (p *pumps) markWaiting(i int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.stopping {
@@ -94,7 +94,7 @@ func (p *pumps) startWaiting(i int) bool {
 	return !p.stopping
 }
 
-func (p *pumps) stopWaiting(i int) {
+func (p *pumps) clearWaiting(i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waitingSince[i] = time.Time{}
@@ -118,8 +118,8 @@ func (p *pumps) isIdleFor(d time.Duration) bool {
 	return true
 }
 
-// stop makes the pumps read what is available now, and then end.
-func (p *pumps) stop() {
+// requestStop makes the pumps read what is available now, and then end.
+func (p *pumps) requestStop() {
 	p.mu.Lock()
 	defer p.mu.Unlock() // without the lock, a pump could clear its read deadline before the code below sets it
 	p.stopping = true

@@ -18,7 +18,7 @@ type blockingWriter struct {
 	b                []byte
 }
 
-func (s *blockingWriter) writeOutput(_ byte, framed []byte) error {
+func (s *blockingWriter) spoolAndBroadcast(_ byte, framed []byte) error {
 	s.started <- struct{}{}
 	<-s.proceed
 	s.mu.Lock()
@@ -53,7 +53,7 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 		t.Error("a pump that is writing counts as idle")
 	}
 
-	p.stop() // stop while the first write is in progress
+	p.requestStop() // stop while the first write is in progress
 	for ended := false; !ended; {
 		select {
 		case sink.proceed <- struct{}{}:
@@ -100,7 +100,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	write(1)
 	<-sink.started
 	write(2 * pipeSize)
-	p.stop()
+	p.requestStop()
 
 	for ended := false; !ended; {
 		select {
@@ -139,7 +139,7 @@ func TestStopEndsIdlePump(t *testing.T) {
 		}
 	}
 
-	p.stop()
+	p.requestStop()
 	<-p.allDone
 }
 
@@ -167,7 +167,7 @@ func TestStopEndsPumpOfEndlessOutput(t *testing.T) {
 	}
 
 	p := (&command{outputs: []*os.File{r}}).startPumps(&session{spool: s})
-	p.stop()
+	p.requestStop()
 	<-p.allDone
 	r.Close()
 	<-flooding

@@ -7,91 +7,91 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// This file decides for whom a command waits when its spool is full (R34). With Config.WhileFollowed, it waits only for
+// This file decides for whom a command waits when its spool is full (R34). With Config.BlockOnlyWhileFollowed, it waits only for
 //
 //   - an attached client that is not a terminal, unless that client has been silent for reconnectWindow,
 //   - the first reader while it may reconnect, and
 //   - the first client, for reconnectWindow after the start.
 
-// firstReader tracks the first client that is not a terminal, which must not miss any output. If it disconnects, the spool keeps
+// firstPipeReader tracks the first client that is not a terminal, which must not miss any output. If it disconnects, the spool keeps
 // its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
 // takes its role if it attaches at or after the last offset that it acknowledged. A first reader that will
 // not reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
-type firstReader struct {
+type firstPipeReader struct {
 	isSet          bool
-	clientName     string
+	clientID       string
 	ackedOffset    int64
 	reconnectTimer *time.Timer // runs while the client is disconnected
 }
 
-func (s *firstReader) setClient(name string) {
-	s.stopTimer()
-	s.isSet, s.clientName = true, name
+func (s *firstPipeReader) setClient(name string) {
+	s.stopReconnectTimer()
+	s.isSet, s.clientID = true, name
 }
 
-// startTimer calls expired() if the first reader does not reconnect within reconnectWindow. expired() gives up on the
+// startReconnectTimer calls expired() if the first reader does not reconnect within reconnectWindow. expired() gives up on the
 // reader, so that its unacknowledged output no longer blocks the command.
-func (s *firstReader) startTimer(acked int64, expired func()) {
-	s.stopTimer()
+func (s *firstPipeReader) startReconnectTimer(acked int64, expired func()) {
+	s.stopReconnectTimer()
 	s.ackedOffset, s.reconnectTimer = acked, time.AfterFunc(reconnectWindow, expired)
 }
 
-func (s *firstReader) stopTimer() {
+func (s *firstPipeReader) stopReconnectTimer() {
 	if s.reconnectTimer != nil {
 		s.reconnectTimer.Stop()
 		s.reconnectTimer = nil
 	}
 }
 
-// addReader records that a client has attached. The caller holds the mutex.
-func (s *session) addReader(a frame.AttachRequest) {
-	continues := s.firstReader.reconnectTimer != nil && (a.ClientID == s.firstReader.clientName || a.From >= s.firstReader.ackedOffset)
+// trackReaderAttach records that a client has attached. The caller holds the mutex.
+func (s *session) trackReaderAttach(a frame.AttachRequest) {
+	continues := s.firstPipeReader.reconnectTimer != nil && (a.ClientID == s.firstPipeReader.clientID || a.From >= s.firstPipeReader.ackedOffset)
 	switch {
-	case a.Terminal && !s.firstReader.isSet:
-		s.firstReader.stopTimer()
+	case a.Terminal && !s.firstPipeReader.isSet:
+		s.firstPipeReader.stopReconnectTimer()
 	case a.Terminal:
-	case !s.firstReader.isSet, continues:
-		s.firstReader.setClient(a.ClientID)
+	case !s.firstPipeReader.isSet, continues:
+		s.firstPipeReader.setClient(a.ClientID)
 	}
 }
 
-// removeReader records that an attached client has disconnected. The caller holds the mutex.
-func (s *session) removeReader(c *conn) {
+// trackReaderDetach records that an attached client has disconnected. The caller holds the mutex.
+func (s *session) trackReaderDetach(c *conn) {
 	switch {
-	case c.request.Terminal, !s.firstReader.isSet, c.request.ClientID != s.firstReader.clientName, s.exit != nil:
+	case c.attachRequest.Terminal, !s.firstPipeReader.isSet, c.attachRequest.ClientID != s.firstPipeReader.clientID, s.exit != nil:
 	case c.reconnectTimeout() == 0, c.missedHeartbeat.Load():
-		s.firstReader.isSet = false
+		s.firstPipeReader.isSet = false
 	default:
-		s.firstReader.startTimer(c.ackedOffset.Load(), s.forgetFirstReader)
+		s.firstPipeReader.startReconnectTimer(c.ackedOffset.Load(), s.expireFirstPipeReader)
 	}
 }
 
-func (s *session) forgetFirstReader() {
+func (s *session) expireFirstPipeReader() {
 	s.mu.Lock()
-	if s.firstReader.reconnectTimer != nil { // otherwise, the first reader has just returned
-		s.firstReader.stopTimer()
-		s.firstReader.isSet = false
+	if s.firstPipeReader.reconnectTimer != nil { // otherwise, the first reader has just returned
+		s.firstPipeReader.stopReconnectTimer()
+		s.firstPipeReader.isSet = false
 	}
 	s.mu.Unlock()
-	s.ackSpool()
+	s.updateSpoolRetention()
 }
 
 // setMissedHeartbeat records whether the heartbeat of a client is missing. The connection stays open, because the client may only be
 // suspended.
 func (c *conn) setMissedHeartbeat(silent bool) {
-	if c.request.ConfirmsReceipt && c.missedHeartbeat.Swap(silent) != silent {
-		c.session.ackSpool()
+	if c.attachRequest.ConfirmsReceipt && c.missedHeartbeat.Swap(silent) != silent {
+		c.session.updateSpoolRetention()
 	}
 }
 
-// ackSpool tells the spool how much output the clients have acknowledged, and for which output the command must wait.
-func (s *session) ackSpool() {
+// updateSpoolRetention tells the spool how much output the clients have acknowledged, and for which output the command must wait.
+func (s *session) updateSpoolRetention() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	held := int64(math.MaxInt64)
-	if s.firstReader.reconnectTimer != nil {
-		held = s.firstReader.ackedOffset
+	if s.firstPipeReader.reconnectTimer != nil {
+		held = s.firstPipeReader.ackedOffset
 	}
 
 	acked := held
@@ -100,7 +100,7 @@ func (s *session) ackSpool() {
 			continue
 		}
 		acked = min(acked, c.ackedOffset.Load())
-		if !c.request.Terminal && !c.missedHeartbeat.Load() {
+		if !c.attachRequest.Terminal && !c.missedHeartbeat.Load() {
 			held = min(held, c.ackedOffset.Load())
 		}
 	}
@@ -108,18 +108,18 @@ func (s *session) ackSpool() {
 	if s.attachedCountLocked() > 0 {
 		s.spool.Ack(acked)
 	}
-	if s.cfg.WhileFollowed {
-		s.spool.HoldFrom(held)
+	if s.cfg.BlockOnlyWhileFollowed {
+		s.spool.RetainFrom(held)
 	}
-	if s.cfg.HangUp && acked != math.MaxInt64 { // nobody returns to read delivered output again
-		s.spool.Trim()
+	if s.cfg.HangUpOnDisconnect && acked != math.MaxInt64 { // nobody returns to read delivered output again
+		s.spool.DeleteAckedSegments()
 	}
 }
 
-// markRead records that a client has received the end of the session. agentd deletes such sessions first.
-func (s *session) markRead(from, oldest int64) {
-	if s.lock != nil && !s.isDirRemoved() {
-		CreateMarker(s.cfg.Dir, readMarkName(from, oldest)) // without the mark, the session only stays longer
+// createReadMarker records that a client has received the end of the session. agentd deletes such sessions first.
+func (s *session) createReadMarker(from, oldest int64) {
+	if s.lockFile != nil && !s.isDirRemoved() {
+		CreateMarker(s.cfg.SessionDir, readMarkName(from, oldest)) // without the mark, the session only stays longer
 	}
 }
 

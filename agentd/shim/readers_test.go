@@ -22,7 +22,7 @@ import (
 // newFollowedSession returns a test session with a terminal, as fleet exec -t starts it.
 func newFollowedSession(t *testing.T, dir string) *session {
 	s := newLimitedTestSession(t, dir)
-	s.cfg.WhileFollowed = true
+	s.cfg.BlockOnlyWhileFollowed = true
 	s.adoptCommand(&command{job: &job{}})
 	s.terminal = newTerminal(nil, windowSize{24, 80})
 	return s
@@ -31,7 +31,7 @@ func newFollowedSession(t *testing.T, dir string) *session {
 func (s *session) print(t *testing.T, text string) {
 	t.Helper()
 	for record := range slices.Chunk([]byte(text), outputspool.MaxRecord) {
-		if err := s.writeOutput(outputspool.Stdout, output(string(record))); err != nil {
+		if err := s.spoolAndBroadcast(outputspool.Stdout, output(string(record))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,19 +155,19 @@ func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := newLimitedTestSession(t, dir)
-		s.cfg.HangUp = true
+		s.cfg.HangUpOnDisconnect = true
 		nc, r := s.attach(t, "rsync")
 		defer nc.Close()
 
 		s.print(t, strings.Repeat("x", outputspool.MinLimit/2))
 		s.spool.Close()
-		if oldest := s.spool.State().Oldest; oldest != 0 {
+		if oldest := s.spool.State().OldestOffset; oldest != 0 {
 			t.Errorf("%d bytes were deleted before their delivery", oldest)
 		}
 
 		go keepUp(nc, r)
 		synctest.Wait()
-		if st := s.spool.State(); st.Oldest != st.End || st.LostBytes != 0 {
+		if st := s.spool.State(); st.OldestOffset != st.EndOffset || st.LostBytes != 0 {
 			t.Errorf("got %+v, want an empty spool", st)
 		}
 	})
@@ -177,7 +177,7 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 	for _, arrives := range []bool{true, false} {
 		dir := t.TempDir()
 		s := newLimitedTestSession(t, dir)
-		s.cfg.Dir = dir
+		s.cfg.SessionDir = dir
 		s.exit = &frame.ExitStatus{}
 		close(s.exited)
 
@@ -194,11 +194,11 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		defer client.Close()
 
 		host, acceptErr := listener.Accept()
-		s.lock, err = os.Create(dir + "/" + LockFile)
+		s.lockFile, err = os.Create(dir + "/" + LockFile)
 		if err := errors.Join(acceptErr, err); err != nil {
 			t.Fatal(err)
 		}
-		defer s.lock.Close()
+		defer s.lockFile.Close()
 
 		s.serve(host)
 		client.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{ConfirmsReceipt: true}))
@@ -230,7 +230,7 @@ var clientsOfEnd = map[string]func(*testing.T, *session, []byte) []byte{
 		near, far := net.Pipe()
 		go func() {
 			defer far.Close()
-			Replay(far, frame.NewReader(bytes.NewReader(attach)), "s_1", s.cfg.Dir)
+			Replay(far, frame.NewReader(bytes.NewReader(attach)), "s_1", s.cfg.SessionDir)
 		}()
 		got, _ := io.ReadAll(near)
 		return got
@@ -247,8 +247,8 @@ func newEndingSession(t *testing.T, size int) *session {
 	t.Cleanup(func() { lock.Close() })
 
 	s := newLimitedTestSession(t, dir)
-	s.cfg.Dir = dir
-	s.lock = lock
+	s.cfg.SessionDir = dir
+	s.lockFile = lock
 	s.print(t, strings.Repeat("x", size))
 	s.spool.Close()
 	return s
@@ -268,9 +268,9 @@ func TestTailDoesNotCountAsAllOutput(t *testing.T) { // R34
 	} {
 		for way, receive := range clientsOfEnd {
 			s := newEndingSession(t, c.size)
-			s.finish(wire.SessionExit{}, "")
+			s.publishExit(wire.SessionExit{}, "")
 			receive(t, s, frame.AppendJSON(nil, frame.Attach, c.request))
-			if read, tail := HasMarker(s.cfg.Dir, ReadMarkFile), HasMarker(s.cfg.Dir, TailFile); read != c.whole || tail == c.whole {
+			if read, tail := HasMarker(s.cfg.SessionDir, ReadMarkFile), HasMarker(s.cfg.SessionDir, TailFile); read != c.whole || tail == c.whole {
 				t.Errorf("%s, %s: marked as read: %t; as partly read: %t", name, way, read, tail)
 			}
 		}
@@ -292,10 +292,10 @@ func TestClientLearnsOfShutdown(t *testing.T) {
 		for way, receive := range clientsOfEnd {
 			s := newEndingSession(t, 1)
 			if c.underway {
-				CreateMarker(s.cfg.Dir, ShutdownFile)
+				CreateMarker(s.cfg.SessionDir, ShutdownFile)
 			}
-			s.recordTermination(terminationState{cause: c.recorded})
-			s.finish(wire.SessionExit{Signal: c.signal}, c.cause)
+			s.recordTermination(terminationState{cutOffCause: c.recorded})
+			s.publishExit(wire.SessionExit{Signal: c.signal}, c.cause)
 			got := receive(t, s, frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{}))
 			if bytes.Contains(got, []byte(`"shutdown":true`)) != c.want {
 				t.Errorf("%s, %s: got %q", name, way, got)

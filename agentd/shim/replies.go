@@ -22,20 +22,20 @@ const (
 	replyTimeout = time.Second
 )
 
-// sharedQuery is a query that several windows received. input.mu guards it.
-type sharedQuery struct {
+// multiWindowQuery is a query that several windows received. input.mu guards it.
+type multiWindowQuery struct {
 	terminalQuery
 	session       *session
-	answerer      *replyFilter // nil once the program needs no reply
-	fallbackReply string       // another window's reply
+	answerer      *duplicateReplyFilter // nil once the program needs no reply
+	fallbackReply string                // another window's reply
 }
 
-// replyFilter removes one writer's surplus replies. It outlives a connection, as unsent replies do. input.mu guards it.
-type replyFilter struct {
-	activeAt     time.Time // when the user last typed or attached
-	unanswered   []*sharedQuery
-	chosenFor    []*sharedQuery // in order, including those that it has answered or missed
-	partialReply []byte
+// duplicateReplyFilter removes one writer's surplus replies. It outlives a connection, as unsent replies do. input.mu guards it.
+type duplicateReplyFilter struct {
+	userActiveAt    time.Time // when the user last typed or attached
+	unanswered      []*multiWindowQuery
+	assignedQueries []*multiWindowQuery // in order, including those that it has answered or missed
+	partialReply    []byte
 }
 
 // chooseAnswerer decides whose reply to a query reaches the program. The caller holds session.mu.
@@ -50,8 +50,8 @@ func (s *session) chooseAnswerer(q terminalQuery) {
 			continue
 		}
 		windows = append(windows, c)
-		canAnswer := c.request.Terminal && c.request.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
-		if canAnswer && (answerer == nil || c.writer.replies.activeAt.After(answerer.writer.replies.activeAt)) {
+		canAnswer := c.attachRequest.Terminal && c.attachRequest.Rows > 0 && !c.userAway.Load() // neither its output nor its input is a pipe
+		if canAnswer && (answerer == nil || c.inputWriter.replyFilter.userActiveAt.After(answerer.inputWriter.replyFilter.userActiveAt)) {
 			answerer = c
 		}
 	}
@@ -60,19 +60,19 @@ func (s *session) chooseAnswerer(q terminalQuery) {
 		return
 	}
 
-	shared := &sharedQuery{terminalQuery: q, session: s, answerer: &answerer.writer.replies}
-	shared.addTo(&shared.answerer.chosenFor)
+	shared := &multiWindowQuery{terminalQuery: q, session: s, answerer: &answerer.inputWriter.replyFilter}
+	shared.appendBounded(&shared.answerer.assignedQueries)
 	for _, c := range windows {
-		shared.addTo(&c.writer.replies.unanswered)
+		shared.appendBounded(&c.inputWriter.replyFilter.unanswered)
 	}
 }
 
-func (q *sharedQuery) addTo(list *[]*sharedQuery) {
+func (q *multiWindowQuery) appendBounded(list *[]*multiWindowQuery) {
 	*list = append((*list)[max(len(*list)+1-maxOwedReplies, 0):], q)
 }
 
 // useFallbackReply replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the replies in order.
-func (q *sharedQuery) useFallbackReply() {
+func (q *multiWindowQuery) useFallbackReply() {
 	q.session.input.mu.Lock()
 	defer q.session.input.mu.Unlock()
 
@@ -81,45 +81,45 @@ func (q *sharedQuery) useFallbackReply() {
 		return
 	}
 
-	late.activeAt = time.Time{}
-	for _, earlier := range late.chosenFor[:slices.Index(late.chosenFor, q)+1] {
+	late.userActiveAt = time.Time{}
+	for _, earlier := range late.assignedQueries[:slices.Index(late.assignedQueries, q)+1] {
 		if earlier.answerer != nil && earlier.fallbackReply != "" {
-			q.session.standIn.send(terminalReport{text: earlier.fallbackReply})
+			q.session.terminalStandIn.tryQueueReply(syntheticReply{text: earlier.fallbackReply})
 		}
 		earlier.answerer = nil
 	}
 }
 
-// markActive makes c the window that answers.
-func (c *conn) markActive() {
+// markUserActive makes c the window that answers.
+func (c *conn) markUserActive() {
 	c.session.input.mu.Lock()
 	defer c.session.input.mu.Unlock()
-	c.writer.replies.activeAt = time.Now()
+	c.inputWriter.replyFilter.userActiveAt = time.Now()
 }
 
 // dropOwedReplies forgets the queries between two offsets, which the client's terminal never gets.
 func (c *conn) dropOwedReplies(from, to int64) {
-	if c.writer == nil {
+	if c.inputWriter == nil {
 		return
 	}
 	c.session.input.mu.Lock()
 	defer c.session.input.mu.Unlock()
-	f := &c.writer.replies
-	f.unanswered = slices.DeleteFunc(f.unanswered, func(q *sharedQuery) bool { return q.endOffset > from && q.endOffset <= to })
+	f := &c.inputWriter.replyFilter
+	f.unanswered = slices.DeleteFunc(f.unanswered, func(q *multiWindowQuery) bool { return q.endOffset > from && q.endOffset <= to })
 }
 
 // filter returns the input for the program, in a new slice.
-func (f *replyFilter) filter(input []byte) []byte {
+func (f *duplicateReplyFilter) filter(input []byte) []byte {
 	input = append(f.partialReply, input...)
 	f.partialReply = nil
 	for at := 0; at < len(input) && len(f.unanswered) > 0; {
-		q, size, isCut := f.takeReply(input[at:])
+		q, size, isCut := f.matchPendingQuery(input[at:])
 		switch {
 		case size > 0 && q.answerer == f:
 			q.answerer = nil
 			at += size
 		case size > 0:
-			if q.isUniversal() { // the chosen terminal may ignore any other query
+			if q.isAlwaysAnswered() { // the chosen terminal may ignore any other query
 				q.fallbackReply = string(input[at : at+size])
 				time.AfterFunc(replyTimeout, q.useFallbackReply)
 			}
@@ -133,14 +133,14 @@ func (f *replyFilter) filter(input []byte) []byte {
 	}
 
 	if ansi.HasUserAction(input) {
-		f.activeAt = time.Now()
+		f.userActiveAt = time.Now()
 	}
 
 	return input
 }
 
-// takeReply resolves the oldest query that the start of the input answers. See ansi.Query.MatchReply for the results.
-func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut bool) {
+// matchPendingQuery resolves the oldest query that the start of the input answers. See ansi.Query.MatchReply for the results.
+func (f *duplicateReplyFilter) matchPendingQuery(input []byte) (_ *multiWindowQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
 		return nil, 0, false
 	}

@@ -133,8 +133,8 @@ func TestWhichWindowAnswers(t *testing.T) { // R34
 		},
 		"a query within a transcript is not owed": func(x *standInTest, desktop, _ *replyingWindow) {
 			x.print(x.t, askCursor)
-			c := &conn{session: x.session, writer: x.input.writers["desktop"], request: frame.AttachRequest{Transcript: true}}
-			c.outbox.lock = make(chan struct{}, 1)
+			c := &conn{session: x.session, inputWriter: x.input.writers["desktop"], attachRequest: frame.AttachRequest{Transcript: true}}
+			c.sendState.lock = make(chan struct{}, 1)
 			c.appendTranscript(nil, 0, 1)
 			desktop.sends(shiftF3, shiftF3)
 		},

@@ -21,11 +21,13 @@ const (
 	byteOrderMark      = "\xef\xbb\xbf"
 )
 
-func scriptPath(c *Config) string { return filepath.Join(c.Dir, ScriptDir, ScriptName(c.Argv[0])) }
+func scriptPath(c *Config) string {
+	return filepath.Join(c.SessionDir, ScriptDir, ScriptFileName(c.Argv[0]))
+}
 
-// ScriptName returns the name of the file that stores a script. The file keeps the script's name, because interpreters
+// ScriptFileName returns the name of the file that stores a script. The file keeps the script's name, because interpreters
 // print it in their messages and some choose the language by its extension.
-func ScriptName(given string) string {
+func ScriptFileName(given string) string {
 	name := filepath.Base(given)
 	if name == "." || name == ".." || name == "/" || len(name) > maxFileName {
 		name = "script"
@@ -38,7 +40,7 @@ func storeScript(c *Config) error {
 	if len(c.Script) == 0 {
 		return nil
 	}
-	if err := os.Mkdir(filepath.Join(c.Dir, ScriptDir), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(c.SessionDir, ScriptDir), 0o700); err != nil {
 		return err
 	}
 	return os.WriteFile(scriptPath(c), c.Script, 0o700)
@@ -48,7 +50,7 @@ func storeScript(c *Config) error {
 // script's name and arguments. The program is the interpreter, because the kernel refuses to execute a script on a file
 // system that is mounted noexec.
 func ScriptCommand(script []byte, path string, given []string, cwd string) (program string, argv []string, err error) {
-	argv, err = interpreter(script)
+	argv, err = parseShebang(script)
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: %w", given[0], err)
 	}
@@ -70,9 +72,9 @@ func ScriptCommand(script []byte, path string, given []string, cwd string) (prog
 	return program, append(argv, given[1:]...), nil
 }
 
-// interpreter returns the program that a script's #! line names, or /bin/sh if it names none. As on Linux, the rest
+// parseShebang returns the program that a script's #! line names, or /bin/sh if it names none. As on Linux, the rest
 // of the line is a single argument.
-func interpreter(script []byte) ([]string, error) {
+func parseShebang(script []byte) ([]string, error) {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	line, found := strings.CutPrefix(string(first), "#!")
 	switch {

@@ -11,7 +11,7 @@ func FuzzInterpreter(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, script []byte) {
-		argv, err := interpreter(script)
+		argv, err := parseShebang(script)
 		if err != nil {
 			return
 		}

@@ -32,54 +32,54 @@ type terminalQuery struct {
 	endOffset int64
 }
 
-// isUniversal reports whether every terminal answers q, so that programs wait for the reply.
-func (q terminalQuery) isUniversal() bool {
+// isAlwaysAnswered reports whether every terminal answers q, so that programs wait for the reply.
+func (q terminalQuery) isAlwaysAnswered() bool {
 	return q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != ""
 }
 
-// terminalReport is input for the program: `text`, or else the cursor's position after the output up to `cursorOffset`.
-type terminalReport struct {
-	text         string
-	cursorOffset int64
+// syntheticReply is input for the program: `text`, or else the cursor's position after the output up to `cursorAtOutputOffset`.
+type syntheticReply struct {
+	text                 string
+	cursorAtOutputOffset int64
 }
 
 // terminalStandIn is guarded by session.mu. Its channel is nil if the session has no terminal.
 type terminalStandIn struct {
-	reports       chan terminalReport
-	expectsClient bool // the client that started the session has not attached yet
-	hasUser       bool // a user is attached, or expected
-	lostFocus     bool // the user's window last reported that it lost focus
+	pendingReplies    chan syntheticReply
+	awaitsFirstClient bool // the client that started the session has not attached yet
+	hasUser           bool // a user is attached, or expected
+	lostFocus         bool // the user's window last reported that it lost focus
 }
 
 func (s *session) adoptTerminal(t *terminal) {
 	s.terminal = t
-	s.standIn = terminalStandIn{reports: make(chan terminalReport, maxReports), expectsClient: s.cfg.Attached, hasUser: s.cfg.Attached}
+	s.terminalStandIn = terminalStandIn{pendingReplies: make(chan syntheticReply, maxReports), awaitsFirstClient: s.cfg.StartsAttached, hasUser: s.cfg.StartsAttached}
 }
 
 // isInteractive reports whether a client may have a terminal. `fleet attach --detach` sends input, but shows no output.
 func (c *conn) isInteractive() bool {
-	return c.attached.Load() && c.request.WriterID != "" && (c.request.Rows > 0 || c.request.From >= 0)
+	return c.attached.Load() && c.attachRequest.WriterID != "" && (c.attachRequest.Rows > 0 || c.attachRequest.From >= 0)
 }
 
-// recordAttach records where a new client's live output begins. The caller holds session.mu.
-func (s *session) recordAttach(c *conn, end int64) {
+// setLiveOutputStart records where a new client's live output begins. The caller holds session.mu.
+func (s *session) setLiveOutputStart(c *conn, end int64) {
 	c.liveOutputStart = end
-	if s.standIn.expectsClient && !c.request.Reconnect { // it strips no queries
+	if s.terminalStandIn.awaitsFirstClient && !c.attachRequest.Reconnect { // it strips no queries
 		c.liveOutputStart = 0
 	}
-	s.standIn.expectsClient = false
-	if c.isInteractive() && !c.request.Reconnect {
-		s.standIn.lostFocus = false
+	s.terminalStandIn.awaitsFirstClient = false
+	if c.isInteractive() && !c.attachRequest.Reconnect {
+		s.terminalStandIn.lostFocus = false
 	}
-	s.updateFocus()
+	s.reportFocusChange()
 }
 
 // setUserAway records whether a client's heartbeat is overdue.
 func (c *conn) setUserAway(away bool) {
-	if c.request.ConfirmsReceipt && c.userAway.Swap(away) != away {
+	if c.attachRequest.ConfirmsReceipt && c.userAway.Swap(away) != away {
 		c.session.mu.Lock()
 		defer c.session.mu.Unlock()
-		c.session.updateFocus()
+		c.session.reportFocusChange()
 	}
 }
 
@@ -93,14 +93,14 @@ func (s *session) recordFocusReport(input []byte) {
 	if in != out {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.standIn.lostFocus = out > in
+		s.terminalStandIn.lostFocus = out > in
 	}
 }
 
-// updateFocus tells the program if the first user arrived or the last one left. The caller holds session.mu.
-func (s *session) updateFocus() {
-	st := &s.standIn
-	isAttended := st.expectsClient || s.hasLiveUserBefore(math.MaxInt64)
+// reportFocusChange tells the program if the first user arrived or the last one left. The caller holds session.mu.
+func (s *session) reportFocusChange() {
+	st := &s.terminalStandIn
+	isAttended := st.awaitsFirstClient || s.hasLiveUserBefore(math.MaxInt64)
 	if s.terminal == nil || isAttended == st.hasUser {
 		return
 	}
@@ -109,9 +109,9 @@ func (s *session) updateFocus() {
 	switch {
 	case !s.terminal.modes().ReportsFocus():
 	case isAttended && !st.lostFocus:
-		st.send(terminalReport{text: ansi.FocusIn})
+		st.tryQueueReply(syntheticReply{text: ansi.FocusIn})
 	default:
-		st.send(terminalReport{text: ansi.FocusOut})
+		st.tryQueueReply(syntheticReply{text: ansi.FocusOut})
 	}
 }
 
@@ -125,38 +125,38 @@ func (s *session) hasLiveUserBefore(offset int64) bool {
 	return false
 }
 
-// answerQuery answers a query, unless a user's terminal will.
-func (s *session) answerQuery(q terminalQuery) {
+// answerOrDelegateQuery answers a query, unless a user's terminal will.
+func (s *session) answerOrDelegateQuery(q terminalQuery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := &s.standIn
+	st := &s.terminalStandIn
 	switch {
 	case q.kind == ansi.FocusQuery:
 		if !st.hasUser {
-			st.send(terminalReport{text: ansi.FocusOut})
+			st.tryQueueReply(syntheticReply{text: ansi.FocusOut})
 		}
-	case st.expectsClient || s.hasLiveUserBefore(q.endOffset):
+	case st.awaitsFirstClient || s.hasLiveUserBefore(q.endOffset):
 		s.chooseAnswerer(q)
-	case q.isUniversal():
+	case q.isAlwaysAnswered():
 		for c := range s.conns {
 			if c.isInteractive() && c.userAway.Load() { // if it returns, it reconnects and strips the query
 				c.nc.Close()
 			}
 		}
-		st.send(terminalReport{q.kind.FixedAnswer(), q.endOffset})
+		st.tryQueueReply(syntheticReply{q.kind.FixedAnswer(), q.endOffset})
 	}
 }
 
-func (st *terminalStandIn) send(r terminalReport) {
+func (st *terminalStandIn) tryQueueReply(r syntheticReply) {
 	select {
-	case st.reports <- r:
+	case st.pendingReplies <- r:
 	default:
 	}
 }
 
-// sendReports types the reports in order, until the command has exited. Live output does not wait for it.
-func (s *session) sendReports() {
+// injectRepliesLoop types the reports in order, until the command has exited. Live output does not wait for it.
+func (s *session) injectRepliesLoop() {
 	from := new(inputWriter)
 	firstClient := time.NewTimer(awayAfter)
 	defer firstClient.Stop()
@@ -167,26 +167,26 @@ func (s *session) sendReports() {
 			return
 		case <-firstClient.C:
 			s.mu.Lock()
-			s.standIn.expectsClient = false
-			s.updateFocus()
+			s.terminalStandIn.awaitsFirstClient = false
+			s.reportFocusChange()
 			s.mu.Unlock()
-		case r := <-s.standIn.reports:
+		case r := <-s.terminalStandIn.pendingReplies:
 			if r.text == "" {
-				r.text = s.cursorReport(r.cursorOffset)
+				r.text = s.cursorPositionReply(r.cursorAtOutputOffset)
 			}
-			s.input.inject(from, r.text)
+			s.input.queueHostInput(from, r.text)
 		}
 	}
 }
 
-func (s *session) cursorReport(offset int64) string {
+func (s *session) cursorPositionReply(offset int64) string {
 	defer recoverEmulatorPanic()
 	s.transcriptMu.Lock()
 	defer s.transcriptMu.Unlock()
-	marks, _ := s.terminal.recentMarks()
-	if later := slices.IndexFunc(marks, func(mark checkpoint) bool { return mark.offset > offset }); later > 0 {
+	marks, _ := s.terminal.copyTranscriptMarks()
+	if later := slices.IndexFunc(marks, func(mark terminalCheckpoint) bool { return mark.offset > offset }); later > 0 {
 		marks = marks[:later]
 	}
-	row, col := transcribe(s.cfg.Dir, s.spool, marks, offset).Cursor()
+	row, col := transcribe(s.cfg.SessionDir, s.spool, marks, offset).Cursor()
 	return fmt.Sprintf("\x1b[%d;%dR", row, col)
 }

@@ -57,13 +57,13 @@ func withStandIn(t *testing.T, startsAttached bool, test func(x *standInTest)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		x := &standInTest{t: t, session: newLimitedTestSession(t, dir)}
-		x.cfg.Dir = dir
-		x.cfg.Attached = startsAttached
+		x.cfg.SessionDir = dir
+		x.cfg.StartsAttached = startsAttached
 		x.input = newInput(x, true)
 		x.adoptTerminal(newTerminal(nil, windowSize{24, 80}))
 		go x.input.run()
 
-		go x.sendReports()
+		go x.injectRepliesLoop()
 		defer x.input.close()
 		defer func() {
 			x.mu.Lock()

@@ -22,37 +22,37 @@ const stepArg = "--step"
 // stopFD is a pipe to the process of a step or a check, from its parent. Its end terminates the job.
 const stopFD = 3
 
-// resultFD is a pipe on which the process of a step writes its Result.
+// resultFD is a pipe on which the process of a step writes its ReadLastResult.
 const resultFD = 4
 
 // Step is one run of a script in an order with phases. It is a job inside the session's job, with a process of
 // agentd-shim at its root. A time limit or a stop therefore ends all processes of the step, and none that an earlier
 // step has left running.
 type Step struct {
-	Dir     string        `json:"Dir"`     // the session's directory
-	Name    string        `json:"Name"`    // the name of the step's Result in PhasesDir
-	Cgroup  string        `json:"Cgroup"`  // the session's cgroup, or ""
-	Timeout time.Duration `json:"Timeout"` // 0 means no limit
+	SessionDir    string        `json:"Dir"`     // the session's directory
+	Name          string        `json:"Name"`    // the name of the step's ReadLastResult in PhasesDir
+	SessionCgroup string        `json:"Cgroup"`  // the session's cgroup, or ""
+	Timeout       time.Duration `json:"Timeout"` // 0 means no limit
 	// Repeatable means that the step can run again freely. Its result is not recorded, so it writes nothing to the disk.
 	Repeatable bool `json:"Repeatable"`
 }
 
-func (s Step) resultPath() string { return filepath.Join(s.Dir, PhasesDir, s.Name+".result") }
+func (s Step) resultPath() string { return filepath.Join(s.SessionDir, PhasesDir, s.Name+".result") }
 
-// Result returns how the last run has ended. The step records this itself, because the shutdown that a script requests
+// ReadLastResult returns how the last run has ended. The step records this itself, because the shutdown that a script requests
 // can kill the carrier a moment later.
-func (s Step) Result() (r Result, found bool) { return ReadResult(s.resultPath()) }
+func (s Step) ReadLastResult() (r Result, found bool) { return ReadResult(s.resultPath()) }
 
 // RemoveResult removes the result of the last run.
 func (s Step) RemoveResult() { os.Remove(s.resultPath()) }
 
-// Run runs the command that cmd describes with its Args, Dir, Env and standard files. `program` is the path of
+// Run runs the command that cmd describes with its Args, SessionDir, Env and standard files. `program` is the path of
 // agentd-shim. The end of the context terminates the step, and Run returns when its job has ended.
 func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	s.RemoveResult()
-	if s.Cgroup != "" { // a new one each time, because an earlier run may have left processes
-		s.Cgroup = filepath.Join(s.Cgroup, s.Name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
-		defer cgroup.Remove(s.Cgroup)
+	if s.SessionCgroup != "" { // a new one each time, because an earlier run may have left processes
+		s.SessionCgroup = filepath.Join(s.SessionCgroup, s.Name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
+		defer cgroup.RemoveIfEmpty(s.SessionCgroup)
 	}
 
 	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
@@ -66,7 +66,7 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 		if errors.Is(err, syscall.EAGAIN) {
 			fmt.Fprintln(cmd.Stderr, "agentd:", TaskLimitHint)
 		}
-		return Result{Exit: 126, Unstarted: true}
+		return Result{ExitCode: 126, StartFailed: true}
 	}
 	defer stop.Close()
 	defer result.Close()
@@ -78,14 +78,14 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 		return reported
 	}
 
-	if r, found := s.Result(); found { // the process was killed between the two
+	if r, found := s.ReadLastResult(); found { // the process was killed between the two
 		return r
 	}
-	if s.Cgroup != "" {
-		cgroup.Kill(s.Cgroup)
+	if s.SessionCgroup != "" {
+		cgroup.Kill(s.SessionCgroup)
 	}
 
-	return Result{Exit: wire.ExitCutOff, Code: causeAbandoned}
+	return Result{ExitCode: wire.ExitCutOff, CauseCode: causeAbandoned}
 }
 
 // startWithPipes starts a process with stopFD and resultFD, and returns their other ends.
@@ -111,7 +111,7 @@ func startWithPipes(cmd *exec.Cmd) (stop, result *os.File, err error) {
 	return stop, result, nil
 }
 
-// stepMain is the process of a step. It returns Result.Exit.
+// stepMain is the process of a step. It returns ReadLastResult.Exit.
 func stepMain(text string, argv []string) (exit int) {
 	var s Step
 	if json.Unmarshal([]byte(text), &s) != nil {
@@ -123,33 +123,33 @@ func stepMain(text string, argv []string) (exit int) {
 		r.Write(s.resultPath()) // if the disk refuses it, the pipe still has it
 	}
 	json.NewEncoder(os.NewFile(resultFD, "result")).Encode(r)
-	return r.Exit
+	return r.ExitCode
 }
 
 func (s Step) supervise(argv []string) Result {
 	caught := catchSignals()
-	adoptOrphans()
+	becomeSubreaper()
 	ReserveThreads(spareThreads)
 	syscall.CloseOnExec(stopFD)
 
-	j, err := startJob(argv, s.Cgroup)
+	j, err := startJob(argv, s.SessionCgroup)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "agentd: cannot start %s: %v\n", argv[0], err)
-		return Result{Exit: startFailureExit(err).Code, Unstarted: true}
+		return Result{ExitCode: startFailureExit(err).Code, StartFailed: true}
 	}
-	defer killGroupOnExit(j.leaderPID)()
+	defer killGroupIfHostDies(j.leaderPID)()
 
-	go terminateOnStop(j)
-	exit, cause := j.wait(caught, s.Timeout, func(p terminationState) { markSurvivors(s.Dir, p.hasSurvivors) })
+	go terminateOnStopPipe(j)
+	exit, cause := j.wait(caught, s.Timeout, func(p terminationState) { setSurvivorsMarker(s.SessionDir, p.hasSurvivors) })
 	if cause != "" && exit.Code == 0 {
 		exit.Code = wire.ExitCutOff
 	}
 
-	return Result{Exit: exit.Code, Code: cause}
+	return Result{ExitCode: exit.Code, CauseCode: cause}
 }
 
-// terminateOnStop terminates the job when stopFD ends. Its goroutine ends with the process.
-func terminateOnStop(j *job) {
+// terminateOnStopPipe terminates the job when stopFD ends. Its goroutine ends with the process.
+func terminateOnStopPipe(j *job) {
 	os.NewFile(stopFD, "stop").Read(make([]byte, 1))
 	j.terminate(wire.OrderStopped)
 }
@@ -171,10 +171,10 @@ func startJob(argv []string, cgroupDir string) (j *job, err error) {
 	}
 
 	err = StartLikeShell(path, argv, func(path string, argv []string) error {
-		if group, err := cgroup.Create(cgroupDir); err == nil {
+		if group, err := cgroup.CreateAndOpen(cgroupDir); err == nil {
 			defer group.Close()
 			attr := &syscall.SysProcAttr{Setsid: true}
-			cgroup.StartIn(attr, group)
+			cgroup.SetStartCgroup(attr, group)
 			if launch(path, argv, attr, cgroupDir) == nil {
 				return nil
 			}

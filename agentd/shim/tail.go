@@ -17,46 +17,46 @@ const (
 	tailWindow = 256 << 10
 )
 
-// tailState is guarded by outbox.lock, which the callers of the methods below hold.
-type tailState struct {
-	lagChecked     bool  // skipIfBehind has run
-	lastGapEnd     int64 // the end of the last gap
-	unfilledGapEnd int64 // the end of the last gap that no transcript has filled
-	needsRedraw    bool  // the program must redraw when the client has caught up
+// skipAheadState is guarded by outbox.lock, which the callers of the methods below hold.
+type skipAheadState struct {
+	lagChecked          bool  // skipIfBehind has run
+	lastGapEnd          int64 // the end of the last gap
+	untranscribedGapEnd int64 // the end of the last gap that no transcript has filled
+	needsRedraw         bool  // the program must redraw when the client has caught up
 }
 
-// windowIsFull reports whether the client must acknowledge output before it gets more.
-func (c *conn) windowIsFull() bool {
-	o := &c.outbox
-	return c.request.Tail && o.cursor.Offset()-max(c.ackedOffset.Load(), o.tail.lastGapEnd) >= tailWindow && !c.session.hasExited()
+// sendWindowIsFull reports whether the client must acknowledge output before it gets more.
+func (c *conn) sendWindowIsFull() bool {
+	o := &c.sendState
+	return c.attachRequest.Tail && o.cursor.Offset()-max(c.ackedOffset.Load(), o.skipAhead.lastGapEnd) >= tailWindow && !c.session.hasExited()
 }
 
 // skipIfBehind moves a client that is far behind to the tail, and then appends a Skip frame to b.
 func (c *conn) skipIfBehind(b []byte) []byte {
-	o := &c.outbox
-	gapInFlight := c.ackedOffset.Load() < o.tail.lastGapEnd && !c.session.hasExited()
-	if !c.request.Tail || gapInFlight || c.windowIsFull() {
+	o := &c.sendState
+	gapInFlight := c.ackedOffset.Load() < o.skipAhead.lastGapEnd && !c.session.hasExited()
+	if !c.attachRequest.Tail || gapInFlight || c.sendWindowIsFull() {
 		return b
 	}
 
 	allowed := int64(maxLag)
-	if !o.tail.lagChecked && c.request.Redraw { // the person returns
+	if !o.skipAhead.lagChecked && c.attachRequest.Redraw { // the person returns
 		allowed = tailSize
 	}
 
-	o.tail.lagChecked = true
-	end := c.session.spool.State().End
+	o.skipAhead.lagChecked = true
+	end := c.session.spool.State().EndOffset
 	skip := frame.Skipped{From: o.cursor.Offset()}
 	if end-skip.From <= allowed {
 		return b
 	}
 
 	if c.session.terminal != nil {
-		start := c.session.terminal.tailStart()
+		start := c.session.terminal.oldestTailCheckpoint()
 		skip.To = start.offset
 		skip.Modes = string(start.modes.SetSequences())
 	} else {
-		skip.To = nextBoundary(c.session.spool.Cursor(end - tailSize))
+		skip.To = nextSafeStartOffset(c.session.spool.Cursor(end - tailSize))
 	}
 
 	if skip.To <= skip.From {
@@ -66,21 +66,21 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	o.cursor.Close()
 	o.cursor = c.session.spool.Cursor(skip.To)
 	c.dropOwedReplies(skip.From, skip.To)
-	o.tail.lastGapEnd = skip.To
-	o.tail.unfilledGapEnd = skip.To
-	o.tail.needsRedraw = true
+	o.skipAhead.lastGapEnd = skip.To
+	o.skipAhead.untranscribedGapEnd = skip.To
+	o.skipAhead.needsRedraw = true
 	return frame.AppendJSON(b, frame.Skip, skip)
 }
 
 func (c *conn) redrawIfCaughtUp() {
-	if c.outbox.tail.needsRedraw && !c.windowIsFull() {
-		c.outbox.tail.needsRedraw = false
-		c.session.terminal.redraw()
+	if c.sendState.skipAhead.needsRedraw && !c.sendWindowIsFull() {
+		c.sendState.skipAhead.needsRedraw = false
+		c.session.terminal.forceProgramRedraw()
 	}
 }
 
-// nextBoundary returns the offset of the boundary in a cursor's next record, and closes the cursor.
-func nextBoundary(cursor *outputspool.Cursor) int64 {
+// nextSafeStartOffset returns the offset of the boundary in a cursor's next record, and closes the cursor.
+func nextSafeStartOffset(cursor *outputspool.Cursor) int64 {
 	defer cursor.Close()
 	at := cursor.Offset()
 	chunk, _, _ := cursor.Next(frame.MaxData) // the cursor that sends the output reports an error

@@ -27,8 +27,8 @@ const (
 
 type windowSize struct{ rows, cols uint16 }
 
-// checkpoint is a place in the output at which a client can begin.
-type checkpoint struct {
+// terminalCheckpoint is a place in the output at which a client can begin.
+type terminalCheckpoint struct {
 	offset int64
 	modes  ansi.Modes
 	size   windowSize
@@ -37,31 +37,31 @@ type checkpoint struct {
 // terminal has what the session host knows about a session's pseudo-terminal. It is safe for concurrent use. A session
 // without one has a nil terminal, which ignores all events.
 type terminal struct {
-	master        *os.File
-	saveRequested chan struct{} // has a value while the saved screen is outdated
+	master              *os.File
+	screenSaveRequested chan struct{} // has a value while the saved screen is outdated
 
 	mu                sync.Mutex
-	tracker           ansi.Tracker
-	scannedOffset     int64           // the offset after the output so far
-	checkpoints       []checkpoint    // those in the last tailSize bytes, and at least one
-	transcriptMarks   []checkpoint    // for transcripts: one for each markInterval bytes and each new size, back to maxTranscriptScan
-	scannedQueries    []terminalQuery // in the record that scan is reading
-	titleProcessGroup int             // the foreground process group when the title last changed
-	typedAt           time.Time
+	escapeTracker     ansi.Tracker
+	scannedOffset     int64                // the offset after the output so far
+	tailCheckpoints   []terminalCheckpoint // those in the last tailSize bytes, and at least one
+	transcriptMarks   []terminalCheckpoint // for transcripts: one for each markInterval bytes and each new size, back to maxTranscriptScan
+	scannedQueries    []terminalQuery      // in the record that scan is reading
+	titleProcessGroup int                  // the foreground process group when the title last changed
+	lastKeystrokeAt   time.Time
 	alertedAt         time.Time // when the current alert began
 	size              windowSize
 	shrunkForRedraw   bool // see redraw
 }
 
 func newTerminal(master *os.File, size windowSize) *terminal {
-	t := &terminal{master: master, saveRequested: make(chan struct{}, 1), size: size, checkpoints: []checkpoint{{}}}
-	t.tracker.OnQuery = t.recordQuery
-	t.addMark(checkpoint{size: size})
+	t := &terminal{master: master, screenSaveRequested: make(chan struct{}, 1), size: size, tailCheckpoints: []terminalCheckpoint{{}}}
+	t.escapeTracker.OnQuery = t.recordQuery
+	t.addTranscriptMark(terminalCheckpoint{size: size})
 	return t
 }
 
-// scan reads the next record of the output, and returns the queries in it.
-func (t *terminal) scan(record []byte) []terminalQuery {
+// scanOutput reads the next record of the output, and returns the queries in it.
+func (t *terminal) scanOutput(record []byte) []terminalQuery {
 	if t == nil {
 		return nil
 	}
@@ -69,34 +69,34 @@ func (t *terminal) scan(record []byte) []terminalQuery {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	title := t.tracker.Title
-	if t.tracker.Alert == "" {
+	title := t.escapeTracker.Title
+	if t.escapeTracker.Alert == "" {
 		t.alertedAt = time.Now()
 	}
 
 	cut := 0
-	if since := t.scannedOffset - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointInterval {
+	if since := t.scannedOffset - t.tailCheckpoints[len(t.tailCheckpoints)-1].offset; since >= checkpointInterval {
 		cut = ansi.SafeStartOffset(record)
-		t.advance(record[:cut])
-		if !t.tracker.InSequence() || since >= tailSize/2 { // a sequence may never end
-			here := checkpoint{t.scannedOffset, t.tracker.Modes, t.size}
-			t.checkpoints = append(t.checkpoints, here)
+		t.feedTracker(record[:cut])
+		if !t.escapeTracker.InSequence() || since >= tailSize/2 { // a sequence may never end
+			here := terminalCheckpoint{t.scannedOffset, t.escapeTracker.Modes, t.size}
+			t.tailCheckpoints = append(t.tailCheckpoints, here)
 			if here.offset-t.transcriptMarks[len(t.transcriptMarks)-1].offset >= markInterval {
-				t.addMark(here)
+				t.addTranscriptMark(here)
 			}
 		}
 	}
 
-	t.advance(record[cut:])
-	for len(t.checkpoints) > 1 && t.scannedOffset-t.checkpoints[0].offset > tailSize {
-		t.checkpoints = slices.Delete(t.checkpoints, 0, 1)
+	t.feedTracker(record[cut:])
+	for len(t.tailCheckpoints) > 1 && t.scannedOffset-t.tailCheckpoints[0].offset > tailSize {
+		t.tailCheckpoints = slices.Delete(t.tailCheckpoints, 0, 1)
 	}
 
-	if t.tracker.Title != title {
+	if t.escapeTracker.Title != title {
 		t.titleProcessGroup = t.foregroundGroup()
 	}
-	if time.Since(t.typedAt) < alertSeenWindow {
-		t.tracker.Alert = ""
+	if time.Since(t.lastKeystrokeAt) < alertSeenWindow {
+		t.escapeTracker.Alert = ""
 	}
 
 	asked := t.scannedQueries
@@ -104,8 +104,8 @@ func (t *terminal) scan(record []byte) []terminalQuery {
 	return asked
 }
 
-func (t *terminal) advance(output []byte) {
-	t.tracker.Scan(output)
+func (t *terminal) feedTracker(output []byte) {
+	t.escapeTracker.Scan(output)
 	t.scannedOffset += int64(len(output))
 }
 
@@ -119,63 +119,63 @@ func (t *terminal) recordQuery(kind ansi.Query, end int) {
 func (t *terminal) modes() *ansi.Modes {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	modes := t.tracker.Modes
+	modes := t.escapeTracker.Modes
 	return &modes
 }
 
-// addMark replaces a mark at the same offset. The caller holds the mutex.
-func (t *terminal) addMark(mark checkpoint) {
-	t.transcriptMarks = slices.DeleteFunc(t.transcriptMarks, func(old checkpoint) bool {
+// addTranscriptMark replaces a mark at the same offset. The caller holds the mutex.
+func (t *terminal) addTranscriptMark(mark terminalCheckpoint) {
+	t.transcriptMarks = slices.DeleteFunc(t.transcriptMarks, func(old terminalCheckpoint) bool {
 		return old.offset == mark.offset || mark.offset-old.offset > maxTranscriptScan-markInterval
 	})
 	t.transcriptMarks = append(t.transcriptMarks[max(len(t.transcriptMarks)+1-maxMarks, 0):], mark)
-	t.requestSave()
+	t.requestScreenSave()
 }
 
-func (t *terminal) requestSave() {
+func (t *terminal) requestScreenSave() {
 	if t == nil {
 		return
 	}
 	select {
-	case t.saveRequested <- struct{}{}:
+	case t.screenSaveRequested <- struct{}{}:
 	default:
 	}
 }
 
-// recentMarks returns at least one mark, and the offset after the output so far.
-func (t *terminal) recentMarks() (marks []checkpoint, end int64) {
+// copyTranscriptMarks returns at least one mark, and the offset after the output so far.
+func (t *terminal) copyTranscriptMarks() (marks []terminalCheckpoint, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.transcriptMarks), t.scannedOffset
 }
 
-func (t *terminal) tailStart() checkpoint {
+func (t *terminal) oldestTailCheckpoint() terminalCheckpoint {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.checkpoints[0]
+	return t.tailCheckpoints[0]
 }
 
-// recordInput gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
+// recordTypingAndResize gives the terminal the size of the window in which a person types. Answers to queries do not count: all windows
 // send them, and a program may ask again after each change of the size.
-func (t *terminal) recordInput(input []byte, window windowSize) {
+func (t *terminal) recordTypingAndResize(input []byte, window windowSize) {
 	if t == nil || !ansi.HasUserAction(input) {
 		return
 	}
 	t.resize(window)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.tracker.Alert = ""
-	t.typedAt = time.Now()
+	t.escapeTracker.Alert = ""
+	t.lastKeystrokeAt = time.Now()
 }
 
-// recordUserLeft records that the user has left, and so misses an alert that follows the last key.
-func (t *terminal) recordUserLeft() {
+// clearLastKeystroke records that the user has left, and so misses an alert that follows the last key.
+func (t *terminal) clearLastKeystroke() {
 	if t == nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.typedAt = time.Time{}
+	t.lastKeystrokeAt = time.Time{}
 }
 
 func (t *terminal) resize(size windowSize) {
@@ -187,14 +187,14 @@ func (t *terminal) resize(size windowSize) {
 	if size != t.size {
 		t.size = size
 		t.shrunkForRedraw = false
-		t.setSize(size)
-		t.addMark(checkpoint{t.scannedOffset, t.tracker.Modes, size})
+		t.setPTYSize(size)
+		t.addTranscriptMark(terminalCheckpoint{t.scannedOffset, t.escapeTracker.Modes, size})
 	}
 }
 
-// redraw makes the program draw its screen again, by taking a row away for a moment. SIGWINCH alone is not enough, because
+// forceProgramRedraw makes the program draw its screen again, by taking a row away for a moment. SIGWINCH alone is not enough, because
 // Node.js and others ignore it if the size is the same. Taking a column would make programs wrap their lines.
-func (t *terminal) redraw() {
+func (t *terminal) forceProgramRedraw() {
 	if t == nil {
 		return
 	}
@@ -207,16 +207,16 @@ func (t *terminal) redraw() {
 	}
 
 	t.shrunkForRedraw = true
-	t.setSize(windowSize{t.size.rows - 1, t.size.cols})
+	t.setPTYSize(windowSize{t.size.rows - 1, t.size.cols})
 	time.AfterFunc(redrawDelay, func() { // after the session's end, the file is closed and nothing happens
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.shrunkForRedraw = false
-		t.setSize(t.size)
+		t.setPTYSize(t.size)
 	})
 }
 
-func (t *terminal) status() (status wire.SessionStatus) {
+func (t *terminal) foregroundStatus() (status wire.SessionStatus) {
 	if t == nil {
 		return status
 	}
@@ -229,18 +229,18 @@ func (t *terminal) status() (status wire.SessionStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	status.Alert = t.tracker.Alert
+	status.Alert = t.escapeTracker.Alert
 	if status.Alert != "" {
 		status.WaitingS = time.Since(t.alertedAt).Seconds()
 	}
 	if group == t.titleProcessGroup { // the title of a shell's prompt does not describe the command that runs now
-		status.Title = t.tracker.Title
+		status.Title = t.escapeTracker.Title
 	}
 
 	return status
 }
 
-func (t *terminal) setSize(size windowSize) {
+func (t *terminal) setPTYSize(size windowSize) {
 	t.withFD(func(fd int) { unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: size.rows, Col: size.cols}) })
 }
 

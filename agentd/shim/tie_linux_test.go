@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// startTied runs a script in a session with Config.Tied set. The script's descriptor 4 writes to the returned pipe.
+// startTied runs a script in a session with Config.TiedToHost set. The script's descriptor 4 writes to the returned pipe.
 // startTied returns after the script has written one byte.
 func startTied(t *testing.T, script string) (*sessionHost, *os.File) {
 	t.Helper()
@@ -22,7 +22,7 @@ func startTied(t *testing.T, script string) (*sessionHost, *os.File) {
 		t.Fatal(err)
 	}
 
-	h := startSession(t, func(c *shim.Config) { c.Tied = true }, "sh", "-c", `exec 4>"$0"; `+script, fifo)
+	h := startSession(t, func(c *shim.Config) { c.TiedToHost = true }, "sh", "-c", `exec 4>"$0"; `+script, fifo)
 	pipe, err := os.Open(fifo)
 	if err != nil {
 		t.Fatal(err)

@@ -40,17 +40,17 @@ func (r *recording) print(output string, saves bool) {
 		if _, _, err := r.spool.Append(outputspool.Stdout, record); err != nil {
 			r.t.Fatal(err)
 		}
-		r.terminal.scan([]byte(output[:n]))
+		r.terminal.scanOutput([]byte(output[:n]))
 		output = output[n:]
-		if saves && len(r.terminal.saveRequested) > 0 {
-			<-r.terminal.saveRequested
+		if saves && len(r.terminal.screenSaveRequested) > 0 {
+			<-r.terminal.screenSaveRequested
 			r.transcript().save(r.dir)
 		}
 	}
 }
 
 func (r *recording) transcript() *transcript {
-	marks, end := r.terminal.recentMarks()
+	marks, end := r.terminal.copyTranscriptMarks()
 	return transcribe(r.dir, r.spool, marks, end)
 }
 
@@ -63,10 +63,10 @@ func TestTranscriptOutlivesDeletedOutput(t *testing.T) {
 	r := newRecording(t)
 	r.print("first\r\n"+spinner(20<<20)+"last", true)
 	got := r.transcript()
-	if text := string(got.PlainText()); text != "first\nlast\n" || got.isTruncated() || r.spool.State().Oldest == 0 {
+	if text := string(got.PlainText()); text != "first\nlast\n" || got.isTruncated() || r.spool.State().OldestOffset == 0 {
 		t.Errorf("got %q, truncated %t, spool %+v", text, got.isTruncated(), r.spool.State())
 	}
-	if text := string(transcribe(r.dir, r.spool, nil, r.spool.State().End).PlainText()); text != "first\nlast\n" {
+	if text := string(transcribe(r.dir, r.spool, nil, r.spool.State().EndOffset).PlainText()); text != "first\nlast\n" {
 		t.Errorf("after the session host has exited: got %q", text)
 	}
 }
@@ -85,7 +85,7 @@ func TestTranscriptEndsBeforeIncompleteSequence(t *testing.T) {
 	for _, rest := range []string{"\x1b[3", "\x1b]0;title", "\xe4\xb8"} {
 		r := newRecording(t)
 		r.print("text"+rest, false)
-		if end := r.transcript().end; end != 4 {
+		if end := r.transcript().endOffset; end != 4 {
 			t.Errorf("%q: the transcript ends at %d, want 4", rest, end)
 		}
 	}
@@ -102,7 +102,7 @@ func FuzzSavedScreen(f *testing.F) {
 		if err := os.WriteFile(filepath.Join(r.dir, TranscriptFile), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if end := r.transcript().end; end < 0 || end > 8 {
+		if end := r.transcript().endOffset; end < 0 || end > 8 {
 			t.Errorf("the transcript ends at %d", end)
 		}
 	})

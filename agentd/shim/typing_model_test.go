@@ -238,7 +238,7 @@ func (m *typingRun) print(text string) {
 		m.questions = append(m.questions, question{end: m.printed, printedAt: time.Now()})
 	}
 	m.mu.Unlock()
-	m.host.writeOutput(outputspool.Stdout, output(text))
+	m.host.spoolAndBroadcast(outputspool.Stdout, output(text))
 }
 
 func (m *typingRun) askPeriodically(ctx context.Context) {

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// A session with Config.Carrier can outlive its session host: see IsUnfinished, and package orderrun for the whole argument.
+// A session with Config.CarrierPath can outlive its session host: see IsUnfinished, and package orderrun for the whole argument.
 
 // Files in the directory of such a session.
 const (
@@ -52,8 +52,8 @@ func ReadSavedConfig(dir string) (*Config, error) {
 	return &c, nil
 }
 
-// SaveUnfinished flushes the files of a new session, and then makes it IsUnfinished.
-func SaveUnfinished(dir string, c *Config) error {
+// PersistAsUnfinished flushes the files of a new session, and then marks it as unfinished.
+func PersistAsUnfinished(dir string, c *Config) error {
 	b, err := json.Marshal(c)
 	if err != nil {
 		return err
@@ -64,15 +64,15 @@ func SaveUnfinished(dir string, c *Config) error {
 	}
 
 	sessions := filepath.Dir(dir)
-	if err := errors.Join(FlushTree(dir), durable.SyncDir(sessions), durable.SyncDir(filepath.Dir(sessions))); err != nil {
+	if err := errors.Join(SyncTree(dir), durable.SyncDir(sessions), durable.SyncDir(filepath.Dir(sessions))); err != nil {
 		return err
 	}
 
 	return durable.WriteFile(filepath.Join(dir, SavedConfigFile), b, 0o600)
 }
 
-// FlushTree writes the files and directories at and below a path to disk.
-func FlushTree(root string) error {
+// SyncTree writes the files and directories at and below a path to disk.
+func SyncTree(root string) error {
 	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -104,8 +104,8 @@ func ReadPhase(dir string) string {
 	return state.Phase
 }
 
-// RecordStop durably adds a request to stop. A request that is repeated with the same time counts once.
-func RecordStop(dir, cause string, at time.Time) error {
+// RecordStopRequest durably adds a request to stop. A request that is repeated with the same time counts once.
+func RecordStopRequest(dir, cause string, at time.Time) error {
 	stops := filepath.Join(dir, StopsDir)
 	err := os.Symlink(cause, filepath.Join(stops, strconv.FormatInt(at.UnixMilli(), 10)))
 	if err != nil && !errors.Is(err, fs.ErrExist) {
@@ -114,8 +114,8 @@ func RecordStop(dir, cause string, at time.Time) error {
 	return durable.SyncDir(stops)
 }
 
-// ReadStops returns the causes of the requests to stop, the earliest first.
-func ReadStops(dir string) (causes []string) {
+// ReadStopCauses returns the causes of the requests to stop, the earliest first.
+func ReadStopCauses(dir string) (causes []string) {
 	stops := filepath.Join(dir, StopsDir)
 	entries, _ := os.ReadDir(stops)
 	for _, e := range entries {
@@ -129,11 +129,11 @@ func ReadStops(dir string) (causes []string) {
 // Result says how a Step or a whole order has ended. It is stored as the target of a symbolic link, which appears as a
 // whole and, being short, needs no data block on a full disk.
 type Result struct {
-	Exit      int    `json:"x"`
-	Code      string `json:"c,omitempty"` // why it was cut off, or a code such as wire.OrderUndone
-	Phase     string `json:"p,omitempty"` // the phase in which an order has failed first
-	Unstarted bool   `json:"u,omitempty"` // the program could not be started
-	Warning   string `json:"w,omitempty"` // see wire.OrderReport.Warning
+	ExitCode    int    `json:"x"`
+	CauseCode   string `json:"c,omitempty"` // why it was cut off, or a code such as wire.OrderUndone
+	FailedPhase string `json:"p,omitempty"` // the phase in which an order has failed first
+	StartFailed bool   `json:"u,omitempty"` // the program could not be started
+	Warning     string `json:"w,omitempty"` // see wire.OrderReport.Warning
 }
 
 // Write stores the result durably. An earlier result stays.
@@ -154,9 +154,9 @@ func ReadResult(path string) (r Result, found bool) {
 // beginSignal tells a session host that the command begins, and with it the time limit.
 const beginSignal = syscall.SIGUSR1
 
-// BeginCommand makes an unfinished session an ordinary one, which ends with its command and never continues. The
+// MarkCommandStarting makes an unfinished session an ordinary one, which ends with its command and never continues. The
 // carrier calls it right before it starts the command.
-func BeginCommand(dir string) error {
+func MarkCommandStarting(dir string) error {
 	if err := durable.Remove(filepath.Join(dir, SavedConfigFile)); err != nil {
 		return err
 	}
@@ -166,30 +166,32 @@ func BeginCommand(dir string) error {
 // openSpool creates the session's spool. For a session that continues, it first removes the traces of the former job.
 // The caller holds the session's lock.
 func openSpool(c *Config) (*outputspool.Spool, error) {
-	dir := filepath.Join(c.Dir, SpoolDir)
-	if !c.Continues {
-		return outputspool.Create(dir, c.Limit, c.Drop)
+	dir := filepath.Join(c.SessionDir, SpoolDir)
+	if !c.ContinuesUnfinished {
+		return outputspool.Create(dir, c.OutputLimitBytes, c.DropOldestOutput)
 	}
-	if !IsUnfinished(c.Dir) {
+	if !IsUnfinished(c.SessionDir) {
 		return nil, errors.New("the session has ended")
 	}
 
 	for _, name := range []string{CutOffFile, SurvivorsFile} {
-		os.Remove(filepath.Join(c.Dir, name))
+		os.Remove(filepath.Join(c.SessionDir, name))
 	}
 
-	for deadline := time.Now().Add(survivorTimeout); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstKillInterval) {
-		cgroup.Remove(c.Cgroup)
-		if cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
+	for deadline := time.Now().Add(survivorTimeout); c.CgroupDir != "" && time.Now().Before(deadline); time.Sleep(firstKillInterval) {
+		cgroup.RemoveIfEmpty(c.CgroupDir)
+		if cgroup.Kill(c.CgroupDir) != nil { // it is gone, or this kernel cannot kill it
 			break
 		}
 	}
 
-	return outputspool.Reopen(dir, c.Limit, c.Drop)
+	return outputspool.Reopen(dir, c.OutputLimitBytes, c.DropOldestOutput)
 }
 
 // isUnfinished reports whether another session host will continue the session after this one.
-func (s *session) isUnfinished() bool { return s.cfg.Carrier != "" && IsUnfinished(s.cfg.Dir) }
+func (s *session) isUnfinished() bool {
+	return s.cfg.CarrierPath != "" && IsUnfinished(s.cfg.SessionDir)
+}
 
 // flushInterval is how much output of an unfinished session a power cut can take.
 const flushInterval = time.Second
@@ -203,18 +205,18 @@ func (s *session) flushOutputLoop(ended <-chan struct{}) {
 			return
 		case <-time.After(flushInterval):
 		}
-		if end := s.spool.State().End; end != flushed {
+		if end := s.spool.State().EndOffset; end != flushed {
 			flushed = end
-			FlushOutput(s.cfg.Dir)
+			SyncSessionFiles(s.cfg.SessionDir)
 		}
 	}
 }
 
-// pause takes the place of finish for an unfinished session. Its clients get no exit, so they connect again.
-func (s *session) pause() {
+// leaveForNextHost takes the place of finish for an unfinished session. Its clients get no exit, so they connect again.
+func (s *session) leaveForNextHost() {
 	s.spool.Close()
-	s.paused.Store(true)
-	FlushOutput(s.cfg.Dir)
+	s.awaitsNextHost.Store(true)
+	SyncSessionFiles(s.cfg.SessionDir)
 }
 
 // causeAbandoned is the cause of a job whose carrier has ended without a result. The job is cut off, so that none of its

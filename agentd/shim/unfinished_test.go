@@ -15,9 +15,9 @@ func TestEarlyAndLaterOutputIsFlushedWithinASecond(t *testing.T) { // R47
 			s := newLimitedTestSession(t, dir)
 			defer s.spool.Close()
 
-			s.cfg.Dir = dir
-			s.cfg.Carrier = "carrier"
-			if err := SaveUnfinished(dir, &Config{}); err != nil {
+			s.cfg.SessionDir = dir
+			s.cfg.CarrierPath = "carrier"
+			if err := PersistAsUnfinished(dir, &Config{}); err != nil {
 				t.Fatal(err)
 			}
 

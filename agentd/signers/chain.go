@@ -20,9 +20,9 @@ import (
 // A change writes the record of the list's number, then the signers, and then the chain. After a crash, the machine
 // therefore refuses an earlier list, confirms none that it has not applied, and still knows which keys must go.
 
-// ReadChain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
+// ReadTeamChain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
 // can replace it.
-func ReadChain(data string) *teamlist.InForce {
+func ReadTeamChain(data string) *teamlist.InForce {
 	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.TeamChainFile), teamlist.MaxUpdate)
 	if err != nil {
 		return nil
@@ -37,8 +37,8 @@ func chainStoredAfter(data string, number ChangeNumber) bool {
 	return err == nil && ChangeNumber(info.ModTime().UnixMilli()) > number
 }
 
-// stagedLists returns the lists that steps have brought, or nil.
-func stagedLists(data string) *teamlist.StagedLists {
+// readStagedLists returns the lists that steps have brought, or nil.
+func readStagedLists(data string) *teamlist.StagedLists {
 	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
 	return teamlist.LoadStaged(text)
 }
@@ -54,19 +54,19 @@ func storeStaged(data string, staged *teamlist.StagedLists) error {
 	return nil
 }
 
-// stageStep verifies and stores the lists of a step. A step that does not continue the machine's lists changes nothing, and
+// stageListUpdate verifies and stores the lists of a step. A step that does not continue the machine's lists changes nothing, and
 // the order after the last step is then refused.
-func stageStep(ctx context.Context, data string, step teamlist.Update) error {
+func stageListUpdate(ctx context.Context, data string, step teamlist.Update) error {
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	inForce := ReadChain(data)
+	inForce := ReadTeamChain(data)
 	if inForce == nil {
 		return nil
 	}
-	staged, _ := inForce.Stage(step, stagedLists(data))
+	staged, _ := inForce.Stage(step, readStagedLists(data))
 	return storeStaged(data, staged)
 }
 
@@ -89,22 +89,22 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	return nil
 }
 
-// Delivery is the update that has come with an order.
-type Delivery struct {
+// TeamListDelivery is the update that has come with an order.
+type TeamListDelivery struct {
 	teamlist.Update
 	// IsFromFullSigner reports whether a full signer of the machine has signed the order.
 	IsFromFullSigner func() bool
-	// UpdateLogins changes authorized_keys.
-	UpdateLogins func(signerfile.TeamList) error
+	// UpdateAuthorizedKeys changes authorized_keys.
+	UpdateAuthorizedKeys func(signerfile.TeamList) error
 }
 
 // ApplyDelivery applies what is new in a delivery, and reports whether there was anything (R49). The error is teamlist.ErrGap if
 // the machine cannot reach the list that the order names. An earlier list, another side and another team change nothing.
 //
 // Unlike a sync, it leaves alone the keys whose rights the update does not change.
-func ApplyDelivery(ctx context.Context, data string, d Delivery) (changed bool, err error) {
+func ApplyDelivery(ctx context.Context, data string, d TeamListDelivery) (changed bool, err error) {
 	if d.StepTo != "" {
-		return false, stageStep(ctx, data, d.Update)
+		return false, stageListUpdate(ctx, data, d.Update)
 	}
 	if _, got, err := d.nextInForce(data); got == nil {
 		return false, err // most orders bring nothing new, and must not wait for a sync
@@ -122,34 +122,34 @@ func ApplyDelivery(ctx context.Context, data string, d Delivery) (changed bool, 
 	}
 
 	have, err := List(data)
-	if err != nil || !trustsListAdmins(have, before, got.InForce) {
+	if err != nil || !listAdminsStillTrusted(have, before, got.InForce) {
 		return false, err
 	}
 
 	unrecorded := errors.Join(recordListNumber(data, got.List), recordFutureRemovals(data, got.InForce.Head.Former))
-	change := changeOf(data, before, *got)
+	change := teamListChangeOf(data, before, *got)
 	news := change.TeamList
 	news.Keys = changedKeys(have, before, got.InForce)
-	if _, _, err := Sync(data, news, false, Now); err != nil {
+	if _, _, err := SyncWithTeamList(data, news, false, LocalChangeNumber); err != nil {
 		return true, err
 	}
 
-	logins := change.Logins()
+	logins := change.AuthorizedKeysList()
 	if have, err = List(data); err != nil {
 		return true, err
 	}
 
 	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFullSigner(have, key.Fingerprint) })
-	return true, errors.Join(d.UpdateLogins(logins), unrecorded, storeChain(data, before, got.InForce))
+	return true, errors.Join(d.UpdateAuthorizedKeys(logins), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // nextInForce returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
-func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teamlist.Received, err error) {
+func (d TeamListDelivery) nextInForce(data string) (before *teamlist.InForce, got *teamlist.Received, err error) {
 	records := readTeamRecords(data)
 	var next *teamlist.InForce
-	switch before = ReadChain(data); {
+	switch before = ReadTeamChain(data); {
 	case before != nil:
-		next, err = before.Apply(d.Update, stagedLists(data))
+		next, err = before.Apply(d.Update, readStagedLists(data))
 	case len(records) > 0 && d.IsFromFullSigner():
 		next, _ = teamlist.FromFirstUpdate(d.Update) // without its first list, the chain may be another team's
 	}
@@ -182,9 +182,9 @@ func hasFullSigner(keys []wire.Signer, fingerprint string) bool {
 	return found && key.Kind() == wire.SignerFull
 }
 
-// trustsListAdmins returns false if a new list comes from an administrator whom somebody has taken off this machine. That
+// listAdminsStillTrusted returns false if a new list comes from an administrator whom somebody has taken off this machine. That
 // administrator must not come back with a list of her own.
-func trustsListAdmins(have []wire.Signer, before, next *teamlist.InForce) bool {
+func listAdminsStillTrusted(have []wire.Signer, before, next *teamlist.InForce) bool {
 	if before == nil || hasFullSigner(have, next.Head.Signer) {
 		return true
 	}

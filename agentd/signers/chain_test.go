@@ -113,14 +113,14 @@ func newChainMachine(t *testing.T, c checkout) *teamMachine {
 
 func (m *teamMachine) syncs(list signerfile.TeamList, want error) {
 	m.t.Helper()
-	if err := m.sync(list, false, Now); !errors.Is(err, want) {
+	if err := m.sync(list, false, LocalChangeNumber); !errors.Is(err, want) {
 		m.t.Fatalf("want %v, got %v", want, err)
 	}
 }
 
 func (m *teamMachine) gets(u teamlist.Update, byFullSigner bool, want error) {
 	m.t.Helper()
-	d := Delivery{Update: u, IsFromFullSigner: func() bool { return byFullSigner }, UpdateLogins: func(signerfile.TeamList) error { return nil }}
+	d := TeamListDelivery{Update: u, IsFromFullSigner: func() bool { return byFullSigner }, UpdateAuthorizedKeys: func(signerfile.TeamList) error { return nil }}
 	if _, err := ApplyDelivery(m.t.Context(), m.data, d); !errors.Is(err, want) {
 		m.t.Fatalf("want %v, got %v", want, err)
 	}
@@ -170,7 +170,7 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 		t.Errorf("an order that was current when it was signed: %v", err)
 	}
 	m.hasFull(dana, ada, mo, zed)
-	if got := ReadChain(m.data).Head.Digest; got != later.head().Digest {
+	if got := ReadTeamChain(m.data).Head.Digest; got != later.head().Digest {
 		t.Errorf("the machine has gone back to the list %s", got)
 	}
 }
@@ -249,7 +249,7 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 	m.gets(c.inForce().InitialUpdate(), true, nil)
 	m.hasFull(dana, ada)
 	delayed := ChangeNumber(removedAt.Add(-time.Hour).UnixMilli())
-	if _, err := Set(m.data, []wire.Signer{mo.key()}, delayed); !errors.Is(err, ErrRemovedSince) {
+	if _, err := AddOrUpdate(m.data, []wire.Signer{mo.key()}, delayed); !errors.Is(err, ErrRemovedSince) {
 		t.Errorf("want the addition refused, got %v", err)
 	}
 }
@@ -262,7 +262,7 @@ func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
 	if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	must(Set(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, Now))
+	must(AddOrUpdate(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, LocalChangeNumber))
 	m.gets(c.edit(dana, removing(mo)).inForce().UpdateSince(""), false, nil)
 	m.accepts(dana.key(), ada.key())
 }

@@ -12,17 +12,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Set gives each of the keys exactly the rights that it names, whatever rights the key had. It returns the keys that
+// AddOrUpdate gives each of the keys exactly the rights that it names, whatever rights the key had. It returns the keys that
 // are new or have other rights than before. It changes nothing if one of the keys was removed, or was given other
 // rights, at the number or later.
-func Set(data string, keys []wire.Signer, number ChangeNumber) (changed []wire.Signer, err error) {
+func AddOrUpdate(data string, keys []wire.Signer, number ChangeNumber) (changed []wire.Signer, err error) {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
 
-	if err := checkNotRemoved(data, keys, number); err != nil {
+	if err := checkNotRemovedSince(data, keys, number); err != nil {
 		return nil, err
 	}
 
@@ -62,9 +62,9 @@ func Set(data string, keys []wire.Signer, number ChangeNumber) (changed []wire.S
 	return changed, nil
 }
 
-// Replace makes the keys the machine's only signers, even if its files are damaged. It returns the other keys that the
+// ReplaceAll makes the keys the machine's only signers, even if its files are damaged. It returns the other keys that the
 // machine accepted, as far as it can read them.
-func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error) {
+func ReplaceAll(data string, keys []wire.Signer) (dropped []wire.Signer, err error) {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
 		return nil, err

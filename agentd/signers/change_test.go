@@ -39,7 +39,7 @@ func TestKeyIsOnlyInFileOfItsLatestKind(t *testing.T) { // R37
 		for second, want := range fileOf {
 			data := t.TempDir()
 			for _, options := range []string{first, second} {
-				if _, err := add(data, []byte(options+line), false, Now); err != nil {
+				if _, err := add(data, []byte(options+line), false, LocalChangeNumber); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -98,7 +98,7 @@ func TestReplaceNamesDroppedKeys(t *testing.T) {
 	line, _ := key(t, "a")
 	writeList(t, data, agentpath.SignersFile, "damaged")
 	writeList(t, data, agentpath.LimitedSignersFile, `command="id" `+line)
-	dropped, err := Replace(data, nil)
+	dropped, err := ReplaceAll(data, nil)
 	all, listErr := List(data)
 	if err != nil || listErr != nil || len(dropped) != 1 || len(all) > 0 {
 		t.Errorf("Replace: got dropped %v, error %v, all %v, error %v; want no error, 1 entry in dropped and empty all", dropped, err, all, listErr)

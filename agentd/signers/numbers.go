@@ -28,13 +28,13 @@ import (
 // lock of the signers.
 type ChangeNumber int64
 
-// Now is the number of an addition that a person makes on the machine or over SSH. No removal is later.
-const Now ChangeNumber = 1<<63 - 1
+// LocalChangeNumber is the number of an addition that a person makes on the machine or over SSH. No removal is later.
+const LocalChangeNumber ChangeNumber = 1<<63 - 1
 
 // justBefore returns the number at which a change ends the rights that a key had before. The change itself can then be
 // repeated.
 func (n ChangeNumber) justBefore() ChangeNumber {
-	if n == Now {
+	if n == LocalChangeNumber {
 		return ChangeNumber(time.Now().UnixMilli()) - 1
 	}
 	return n - 1
@@ -43,12 +43,12 @@ func (n ChangeNumber) justBefore() ChangeNumber {
 // ErrRemovedSince means that an addition is older than a removal of the same key, or than a change of its rights.
 var ErrRemovedSince = errors.New("the key was removed or modified after this change was signed")
 
-// removals holds the number of the latest removal of each key, by fingerprint.
-type removals map[string]ChangeNumber
+// removalNumbers holds the number of the latest removal of each key, by fingerprint.
+type removalNumbers map[string]ChangeNumber
 
-func readRemovals(data string) (removals, error) {
+func readRemovals(data string) (removalNumbers, error) {
 	file := filepath.Join(data, agentpath.RemovedSignersFile)
-	all := removals{}
+	all := removalNumbers{}
 	b, err := durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return all, nil
@@ -63,9 +63,9 @@ func readRemovals(data string) (removals, error) {
 	return all, nil
 }
 
-// checkNotRemoved returns an error if one of the keys was removed at the number or later.
-func checkNotRemoved(data string, keys []wire.Signer, number ChangeNumber) error {
-	if number == Now {
+// checkNotRemovedSince returns an error if one of the keys was removed at the number or later.
+func checkNotRemovedSince(data string, keys []wire.Signer, number ChangeNumber) error {
+	if number == LocalChangeNumber {
 		return nil
 	}
 
@@ -113,7 +113,7 @@ func recordFutureRemovals(data string, former []teamlist.FormerKey) error {
 func recordRemoval(data string, fingerprints []string, number ChangeNumber) error {
 	removed, _ := readRemovals(data)
 	if removed == nil {
-		removed = removals{}
+		removed = removalNumbers{}
 	}
 
 	for _, f := range fingerprints {

@@ -41,7 +41,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 		line, k := key(t, "a")
 		err := os.WriteFile(filepath.Join(data, agentpath.RemovedSignersFile), record, 0o600)
 		if err == nil {
-			_, err = add(data, []byte(line), false, Now)
+			_, err = add(data, []byte(line), false, LocalChangeNumber)
 		}
 		if err == nil {
 			_, err = Remove(data, []string{ssh.FingerprintSHA256(k)}, 2)

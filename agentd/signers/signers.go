@@ -151,8 +151,8 @@ func UnreadableFiles(data string) (names []string) {
 	return names
 }
 
-// Report returns what the machine tells the plane about these signers.
-func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds) {
+// SummarizeForCheckIn returns what the machine tells the plane about these signers.
+func SummarizeForCheckIn(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds) {
 	keys = slices.SortedFunc(slices.Values(keys), func(a, b wire.Signer) int { return strings.Compare(a.Fingerprint, b.Fingerprint) })
 	kinds = &wire.SignerKinds{Incomplete: len(keys) > wire.MaxReportedSigners}
 	for _, s := range keys[:min(len(keys), wire.MaxReportedSigners)] {

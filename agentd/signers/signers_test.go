@@ -33,7 +33,7 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 		line       string
 		ordersOnly bool
 	}{{dana + " dana@laptop", false}, {ci + " nightly jobs", true}, {ci, true}} {
-		if _, err := add(data, []byte(x.line+"\n"), x.ordersOnly, Now); err != nil {
+		if _, err := add(data, []byte(x.line+"\n"), x.ordersOnly, LocalChangeNumber); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,7 +67,7 @@ func TestAddingAgainWidensKey(t *testing.T) {
 	data := t.TempDir()
 	line, _ := key(t, "a")
 	for _, ordersOnly := range []bool{true, false} {
-		if _, err := add(data, []byte(line), ordersOnly, Now); err != nil {
+		if _, err := add(data, []byte(line), ordersOnly, LocalChangeNumber); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestDamagedListIsNotReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := add(data, []byte(line), false, Now); err == nil || !strings.Contains(err.Error(), "line 1 is not a public key") {
+	if _, err := add(data, []byte(line), false, LocalChangeNumber); err == nil || !strings.Contains(err.Error(), "line 1 is not a public key") {
 		t.Errorf(`add: got %v, want an error containing "line 1 is not a public key"`, err)
 	}
 	if _, err := List(data); err == nil {
@@ -99,7 +99,7 @@ func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
 	data := t.TempDir()
 	for _, seed := range []string{"a", "b"} {
 		line, _ := key(t, seed)
-		if _, err := add(data, []byte(line+" "+strings.Repeat("x", maxFile/2)), false, Now); (err == nil) != (seed == "a") {
+		if _, err := add(data, []byte(line+" "+strings.Repeat("x", maxFile/2)), false, LocalChangeNumber); (err == nil) != (seed == "a") {
 			t.Errorf("key %s: %v", seed, err)
 		}
 	}
@@ -117,5 +117,5 @@ func add(data string, text []byte, ordersOnly bool, number ChangeNumber) ([]wire
 	for i := range keys {
 		keys[i].OrdersOnly = keys[i].OrdersOnly || ordersOnly
 	}
-	return Set(data, keys, number)
+	return AddOrUpdate(data, keys, number)
 }

@@ -51,8 +51,8 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 			hasEnd := func(t *testing.T, m *teamMachine) {
 				t.Helper()
 				have := must(List(m.data))
-				if ReadChain(m.data).Head.Digest != end.Head.Digest || len(have) != len(end.Keys) || hasKey(have, mo.key().Fingerprint) {
-					t.Errorf("the machine has %d signers, and list %d", len(have), ReadChain(m.data).Head.Number)
+				if ReadTeamChain(m.data).Head.Digest != end.Head.Digest || len(have) != len(end.Keys) || hasKey(have, mo.key().Fingerprint) {
+					t.Errorf("the machine has %d signers, and list %d", len(have), ReadTeamChain(m.data).Head.Number)
 				}
 				if size := must(os.Stat(filepath.Join(m.data, agentpath.TeamChainFile))).Size(); size > signerfile.MaxSize {
 					t.Errorf("the machine stores %d bytes", size)
@@ -90,7 +90,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 				hasEnd(t, m)
 				following := must(teamlist.SignList(teamlist.List{Key: end.Head.Key, Roster: end.Head.Roster}, dana, end.Head))
 				m.gets(teamlist.Update{First: known, Head: following.Digest, Lists: []teamlist.File{following.File}}, false, nil)
-				if ReadChain(m.data).Head.Digest != following.Digest {
+				if ReadTeamChain(m.data).Head.Digest != following.Digest {
 					t.Error("the machine does not follow the next list")
 				}
 			})

@@ -22,24 +22,24 @@ import (
 // teamLockTimeout is how long a sync waits for another one.
 const teamLockTimeout = time.Minute
 
-// Change is what a team's list asks of a machine.
-type Change struct {
+// TeamListChange is what a team's list asks of a machine.
+type TeamListChange struct {
 	// TeamList is derived from the chain, if there is one. Its former keys then include all keys that no longer count.
 	signerfile.TeamList
-	keptLogins []string
+	keptLoginKeys []string
 }
 
-// Logins returns the list for authorized_keys, where an administrator can keep a former key.
-func (c Change) Logins() signerfile.TeamList {
+// AuthorizedKeysList returns the list for authorized_keys, where an administrator can keep a former key.
+func (c TeamListChange) AuthorizedKeysList() signerfile.TeamList {
 	list := c.TeamList
-	list.RemovedKeys = slices.DeleteFunc(slices.Clone(list.RemovedKeys), func(f string) bool { return slices.Contains(c.keptLogins, f) })
+	list.RemovedKeys = slices.DeleteFunc(slices.Clone(list.RemovedKeys), func(f string) bool { return slices.Contains(c.keptLoginKeys, f) })
 	return list
 }
 
-func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Change {
-	c := Change{TeamList: got.List}
+func teamListChangeOf(data string, before *teamlist.InForce, got teamlist.Received) TeamListChange {
+	c := TeamListChange{TeamList: got.List}
 	if got.InForce != nil {
-		c.keptLogins = got.InForce.Head.Kept
+		c.keptLoginKeys = got.InForce.Head.Kept
 	}
 	if before == nil {
 		return c
@@ -61,21 +61,21 @@ func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Chan
 	return c
 }
 
-// WithTeamList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
-// of the order, or Now. For a step, it only stores the lists.
+// AcceptTeamList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
+// of the order, or LocalChangeNumber. For a step, it only stores the lists.
 //
 // A later list can arrive while the order waits, because each order brings its lists at once. The change then gets the list that
 // the machine holds. An earlier list is refused only if its sender could have known the later one.
-func WithTeamList(ctx context.Context, data string, sent signerfile.TeamList, number ChangeNumber, change func(Change) error) error {
+func AcceptTeamList(ctx context.Context, data string, sent signerfile.TeamList, number ChangeNumber, change func(TeamListChange) error) error {
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	before := ReadChain(data)
+	before := ReadTeamChain(data)
 	last := readTeamRecords(data)[sent.Team]
-	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
+	got, err := teamlist.Receive(before, readStagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
 		inForce := before.FlatList(before.UpdateSince(before.Head.Digest))
 		inForce.SyncAuthorizedKeys = sent.SyncAuthorizedKeys
@@ -90,7 +90,7 @@ func WithTeamList(ctx context.Context, data string, sent signerfile.TeamList, nu
 	}
 
 	unrecorded := recordListNumber(data, got.List) // the keys change even without the record
-	return errors.Join(change(changeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
+	return errors.Join(change(teamListChangeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // lockTeam keeps apart two orders that arrive together.
@@ -131,11 +131,11 @@ func recordListNumber(data string, list signerfile.TeamList) error {
 	return reserve.WriteFile(filepath.Join(data, agentpath.TeamListFile), text)
 }
 
-// Sync gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.
+// SyncWithTeamList gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.
 //
 // It adds before it removes, and removes nothing unless a full signer remains. A key that cannot be added does not
 // prevent a removal.
-func Sync(data string, list signerfile.TeamList, exact bool, number ChangeNumber) (added, removed []wire.Signer, err error) {
+func SyncWithTeamList(data string, list signerfile.TeamList, exact bool, number ChangeNumber) (added, removed []wire.Signer, err error) {
 	have, err := List(data)
 	if err != nil {
 		return nil, nil, err
@@ -146,7 +146,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number ChangeNumber
 		if was, found := signerfile.Find(have, key.Fingerprint); found && was.SameRights(key) {
 			continue
 		}
-		changed, err := Set(data, []wire.Signer{key}, number)
+		changed, err := AddOrUpdate(data, []wire.Signer{key}, number)
 		added = append(added, changed...)
 		failures = append(failures, err)
 	}

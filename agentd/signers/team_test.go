@@ -25,7 +25,7 @@ func newTeamMachine(t *testing.T) *teamMachine {
 		return signerfile.FullSigner(public)
 	}
 	m := &teamMachine{t: t, data: t.TempDir(), dana: signer("d"), ira: signer("i"), outsider: signer("o")}
-	if _, err := Set(m.data, []wire.Signer{m.ira, m.outsider}, Now); err != nil {
+	if _, err := AddOrUpdate(m.data, []wire.Signer{m.ira, m.outsider}, LocalChangeNumber); err != nil {
 		t.Fatal(err)
 	}
 	return m
@@ -36,8 +36,8 @@ func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
 }
 
 func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number ChangeNumber) error {
-	return WithTeamList(m.t.Context(), m.data, list, number, func(c Change) error {
-		_, _, err := Sync(m.data, c.TeamList, exact, number)
+	return AcceptTeamList(m.t.Context(), m.data, list, number, func(c TeamListChange) error {
+		_, _, err := SyncWithTeamList(m.data, c.TeamList, exact, number)
 		return err
 	})
 }
@@ -52,11 +52,11 @@ func (m *teamMachine) accepts(want ...wire.Signer) {
 
 func TestSyncKeepsOtherSignersUnlessAsked(t *testing.T) { // R46
 	m := newTeamMachine(t)
-	if err := m.sync(m.withoutIra(2), false, Now); err != nil {
+	if err := m.sync(m.withoutIra(2), false, LocalChangeNumber); err != nil {
 		t.Fatal(err)
 	}
 	m.accepts(m.outsider, m.dana)
-	if err := m.sync(m.withoutIra(2), true, Now); err != nil {
+	if err := m.sync(m.withoutIra(2), true, LocalChangeNumber); err != nil {
 		t.Fatal(err)
 	}
 	m.accepts(m.dana)
@@ -66,10 +66,10 @@ func TestSyncRefusesOlderList(t *testing.T) { // R46
 	m := newTeamMachine(t)
 	m.sync(m.withoutIra(3), false, 100)
 	older := signerfile.TeamList{Team: "T", Number: 2, Keys: []wire.Signer{m.dana, m.ira}}
-	if err := m.sync(older, false, Now); !errors.Is(err, signerfile.ErrOlderList) {
+	if err := m.sync(older, false, LocalChangeNumber); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("want a refusal, got %v", err)
 	}
-	if _, err := Set(m.data, []wire.Signer{m.ira}, 50); !errors.Is(err, ErrRemovedSince) {
+	if _, err := AddOrUpdate(m.data, []wire.Signer{m.ira}, 50); !errors.Is(err, ErrRemovedSince) {
 		t.Errorf("an earlier order that adds the key: %v", err)
 	}
 	m.accepts(m.outsider, m.dana)
@@ -96,7 +96,7 @@ func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 		if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamListFile), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.sync(m.withoutIra(2), false, Now); err != nil {
+		if err := m.sync(m.withoutIra(2), false, LocalChangeNumber); err != nil {
 			t.Errorf("%q: sync failed: %v", content, err)
 		}
 		m.accepts(m.outsider, m.dana)
@@ -105,17 +105,17 @@ func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 
 func TestRivalListBringsNoKeyBack(t *testing.T) { // R46
 	m := newTeamMachine(t)
-	m.sync(m.withoutIra(3), false, Now)
+	m.sync(m.withoutIra(3), false, LocalChangeNumber)
 	rival := signerfile.TeamList{Team: "T", Keys: []wire.Signer{m.dana, m.ira}}
 	for _, rival.Number = range []int64{3, 4} {
-		if err := m.sync(rival, false, Now); !errors.Is(err, signerfile.ErrOlderList) {
+		if err := m.sync(rival, false, LocalChangeNumber); !errors.Is(err, signerfile.ErrOlderList) {
 			t.Errorf("list %d: want a refusal, got %v", rival.Number, err)
 		}
 	}
 
 	m.accepts(m.outsider, m.dana)
 	rival.ReaddedKeys = []string{m.ira.Fingerprint}
-	if err := m.sync(rival, false, Now); err != nil {
+	if err := m.sync(rival, false, LocalChangeNumber); err != nil {
 		t.Error(err)
 	}
 	m.accepts(m.outsider, m.dana, m.ira)

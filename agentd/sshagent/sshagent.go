@@ -1,7 +1,7 @@
 // Package sshagent lets sessions use the ssh-agent of an attached client.
 //
-// A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same, so
-// SSH_AUTH_SOCK works again after a reconnect. If several clients lend an ssh-agent, requests go to the newest
+// A session's socket exists exactly as long as a client forwards its ssh-agent. The path stays the same, so
+// SSH_AUTH_SOCK works again after a reconnect. If several clients forward an ssh-agent, requests go to the newest
 // client, because an older connection may have died unnoticed.
 //
 // The package knows nothing about HTTP and does not interpret the requests.
@@ -34,13 +34,13 @@ type Sockets struct {
 
 type listener struct {
 	*net.UnixListener
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
-	lenders []*Lender // the newest is last; Sockets.mu guards the list
+	cancel     context.CancelFunc
+	wg         sync.WaitGroup
+	forwarders []*Forwarder // the newest is last; Sockets.mu guards the list
 }
 
-// Lender is a client that forwards ("lends") its ssh-agent to a session.
-type Lender struct {
+// Forwarder is a client that forwards its ssh-agent to a session.
+type Forwarder struct {
 	requests     chan request
 	disconnected chan struct{}
 }
@@ -50,9 +50,9 @@ type request struct {
 	answer  chan []byte
 }
 
-// Open creates the socket at path if necessary, and registers a client that forwards its ssh-agent. The caller
+// AddForwarder creates the socket at path if necessary, and registers a client that forwards its ssh-agent. The caller
 // must call leave() when that client disconnects.
-func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
+func (s *Sockets) AddForwarder(path string) (_ *Forwarder, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -70,22 +70,22 @@ func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 		l.wg.Go(func() { s.accept(ctx, l) })
 	}
 
-	lender := &Lender{requests: make(chan request), disconnected: make(chan struct{})}
-	l.lenders = append(l.lenders, lender)
-	return lender, func() {
-		close(lender.disconnected)
-		if s.removeLender(path, lender) {
+	forwarder := &Forwarder{requests: make(chan request), disconnected: make(chan struct{})}
+	l.forwarders = append(l.forwarders, forwarder)
+	return forwarder, func() {
+		close(forwarder.disconnected)
+		if s.removeForwarder(path, forwarder) {
 			l.wg.Wait()
 		}
 	}, nil
 }
 
-// removeLender removes a lender. If no lender is left, it closes the socket and returns true.
-func (s *Sockets) removeLender(path string, lender *Lender) (last bool) {
+// removeForwarder removes a forwarder. If none is left, it closes the socket and returns true.
+func (s *Sockets) removeForwarder(path string, forwarder *Forwarder) (last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.byPath[path]
-	if l.lenders = slices.DeleteFunc(l.lenders, func(x *Lender) bool { return x == lender }); len(l.lenders) > 0 {
+	if l.forwarders = slices.DeleteFunc(l.forwarders, func(x *Forwarder) bool { return x == forwarder }); len(l.forwarders) > 0 {
 		return false
 	}
 	delete(s.byPath, path)
@@ -117,20 +117,20 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 	}
 }
 
-// forwardRequest sends a request to the lenders, newest first, and returns the first answer.
+// forwardRequest sends a request to the forwarders, newest first, and returns the first answer.
 func (s *Sockets) forwardRequest(l *listener, message []byte) []byte {
 	s.mu.Lock()
-	lenders := slices.Clone(l.lenders)
+	lenders := slices.Clone(l.forwarders)
 	s.mu.Unlock()
 
-	for _, lender := range slices.Backward(lenders) {
+	for _, forwarder := range slices.Backward(lenders) {
 		r := request{message, make(chan []byte, 1)}
 		select {
-		case lender.requests <- r:
+		case forwarder.requests <- r:
 			if answer := <-r.answer; answer != nil {
 				return answer
 			}
-		case <-lender.disconnected:
+		case <-forwarder.disconnected:
 		}
 	}
 
@@ -138,7 +138,7 @@ func (s *Sockets) forwardRequest(l *listener, message []byte) []byte {
 }
 
 // Serve passes requests to the client until its connection ends, and then closes the connection.
-func (l *Lender) Serve(client net.Conn) {
+func (l *Forwarder) Serve(client net.Conn) {
 	answers := make(chan []byte)
 	go func() { // this goroutine ends when the connection is closed
 		defer close(answers)

@@ -15,14 +15,14 @@ func TestNewestLenderAnswers(t *testing.T) {
 	var s Sockets
 	path := filepath.Join(t.TempDir(), "s")
 	lend := func(name byte) (disconnect func()) {
-		lender, leave, err := s.Open(path)
+		forwarder, leave, err := s.AddForwarder(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		near, far := net.Pipe()
 		left := make(chan struct{})
-		go func() { lender.Serve(near); leave(); close(left) }()
+		go func() { forwarder.Serve(near); leave(); close(left) }()
 
 		go func() {
 			for {

@@ -24,11 +24,11 @@ const maxFile = 1 << 20
 
 // fileState is one state of a file. A copy holds it as a line of JSON, after a line with the digest of that line.
 type fileState struct {
-	Content   []byte `json:"content"`
-	Inode     uint64 `json:"inode"`
-	Born      int64  `json:"born"`      // tells apart two files that got the same inode number
-	Changed   int64  `json:"changed"`   // in nanoseconds since 1970
-	Witnesses string `json:"witnesses"` // the digest of their contents
+	Content         []byte `json:"content"`
+	Inode           uint64 `json:"inode"`
+	BornUnixNano    int64  `json:"born"`      // tells apart two files that got the same inode number
+	ChangedUnixNano int64  `json:"changed"`   // in nanoseconds since 1970
+	WitnessesDigest string `json:"witnesses"` // the digest of their contents
 }
 
 func digest(b []byte) string {
@@ -70,7 +70,7 @@ func readOriginal(file string) (*fileState, error) {
 		return nil, err
 	}
 
-	v := &fileState{Born: birthTime(file), Changed: info.ModTime().UnixNano()}
+	v := &fileState{BornUnixNano: birthTime(file), ChangedUnixNano: info.ModTime().UnixNano()}
 	v.Content, err = durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) { // a bad block, or the file system's own checksum
 		v.Content, err = nil, nil
@@ -102,7 +102,7 @@ func digestOfFiles(data string, names []string) (string, error) {
 }
 
 func (v *fileState) sameFile(o *fileState) bool {
-	return (v.Inode == o.Inode && v.Born == o.Born) || v.Changed == o.Changed
+	return (v.Inode == o.Inode && v.BornUnixNano == o.BornUnixNano) || v.ChangedUnixNano == o.ChangedUnixNano
 }
 
 // isBitFlipOf reports whether v is the same file as `good`, and differs from it in exactly one bit.

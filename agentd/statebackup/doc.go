@@ -18,7 +18,7 @@
 // for a rotation, for example. A copy records the digest of its witnesses, and is deleted unused if they have changed.
 // The same rule covers a file that a program has removed on purpose, and a crash between a change and its copy.
 //
-// Programs remove some files to turn something off, and change no other file. Such a file is never missed (File.Optional).
+// Programs remove some files to turn something off, and change no other file. Such a file is never missed (File.MayBeRemoved).
 //
 // A single fault loses one file. If several are missing, a user has removed them, for example to prepare a disk
 // image, and their copies are deleted too.

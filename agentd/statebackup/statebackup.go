@@ -13,19 +13,19 @@ import (
 type File struct {
 	Name    string
 	IsValid func(content []byte) bool
-	// Witnesses are the files of which one changes whenever a program replaces or removes this file.
-	Witnesses []string
+	// WitnessFiles are the files of which one changes whenever a program replaces or removes this file.
+	WitnessFiles []string
 	// ReportOnly means that the copy only shows damage, and never replaces the file.
 	ReportOnly bool
-	// Optional means that removing the file is a setting, which leaves no witness. The copy repairs only the very file
+	// MayBeRemoved means that removing the file is a setting, which leaves no witness. The copy repairs only the very file
 	// from which it was made, and never a missing one.
-	Optional bool
+	MayBeRemoved bool
 }
 
 // Result names the files that RepairAndRefresh has found damaged.
 type Result struct {
-	Repaired []string
-	Damaged  []string // files with ReportOnly; they stay in this list until a program replaces them
+	Repaired           []string
+	DamagedNotRepaired []string // files with ReportOnly; they stay in this list until a program replaces them
 }
 
 type action int
@@ -41,15 +41,15 @@ const (
 // finding is what RepairAndRefresh does about one file.
 type finding struct {
 	File
-	action         action
-	original, copy *fileState
+	action           action
+	original, backup *fileState
 }
 
 // RepairAndRefresh repairs the damaged files in the directory `data`, and updates the copies of the others. It calls lock() only if
 // it must write. That lock must exclude the programs that change a file together with its witness. An error about one file
 // does not keep it from the others.
 func RepairAndRefresh(data string, files []File, lock func() (unlock func(), err error)) (Result, error) {
-	findings, err := examineAll(data, files)
+	findings, err := decideActions(data, files)
 	for _, f := range findings {
 		if f.action == actionNone || f.action == actionReport {
 			continue
@@ -59,7 +59,7 @@ func RepairAndRefresh(data string, files []File, lock func() (unlock func(), err
 			return Result{}, lockErr
 		}
 		defer unlock()
-		findings, err = examineAll(data, files)
+		findings, err = decideActions(data, files)
 		break
 	}
 
@@ -72,22 +72,22 @@ func RepairAndRefresh(data string, files []File, lock func() (unlock func(), err
 		case f.action == actionRepair:
 			result.Repaired = append(result.Repaired, f.Name)
 		case f.action == actionReport:
-			result.Damaged = append(result.Damaged, f.Name)
+			result.DamagedNotRepaired = append(result.DamagedNotRepaired, f.Name)
 		}
 	}
 
 	return result, err
 }
 
-func examineAll(data string, files []File) (findings []finding, failures error) {
+func decideActions(data string, files []File) (findings []finding, failures error) {
 	var missing []int
 	for _, file := range files {
-		f, err := examine(data, file)
+		f, err := decideAction(data, file)
 		if err != nil {
 			failures = errors.Join(failures, err)
 			continue
 		}
-		if f.original == nil && f.copy != nil && !f.ReportOnly && !f.Optional {
+		if f.original == nil && f.backup != nil && !f.ReportOnly && !f.MayBeRemoved {
 			missing = append(missing, len(findings))
 		}
 		findings = append(findings, f)
@@ -102,31 +102,31 @@ func examineAll(data string, files []File) (findings []finding, failures error) 
 	return findings, failures
 }
 
-func examine(data string, file File) (f finding, err error) {
+func decideAction(data string, file File) (f finding, err error) {
 	path := filepath.Join(data, file.Name)
-	f = finding{File: file, copy: readCopy(path)}
+	f = finding{File: file, backup: readCopy(path)}
 	f.original, err = readOriginal(path)
 	if err != nil {
 		return f, err
 	}
-	if f.original == nil && f.copy == nil {
+	if f.original == nil && f.backup == nil {
 		return f, nil
 	}
 
-	witnesses, err := digestOfFiles(data, file.Witnesses)
+	witnesses, err := digestOfFiles(data, file.WitnessFiles)
 	if err != nil {
 		return f, err
 	}
 
-	now, was := f.original, f.copy
+	now, was := f.original, f.backup
 	valid := now != nil && file.IsValid(now.Content)
 	corrupted := valid && was != nil && (now.isBitFlipOf(was) || now.isTruncationOf(was))
 	intact := valid && !corrupted
 	switch {
 	case intact:
-		now.Witnesses = witnesses
-		sameFile := was != nil && now.Inode == was.Inode && now.Born == was.Born
-		if !sameFile || !bytes.Equal(now.Content, was.Content) || now.Witnesses != was.Witnesses {
+		now.WitnessesDigest = witnesses
+		sameFile := was != nil && now.Inode == was.Inode && now.BornUnixNano == was.BornUnixNano
+		if !sameFile || !bytes.Equal(now.Content, was.Content) || now.WitnessesDigest != was.WitnessesDigest {
 			f.action = actionRefresh
 		}
 	case was == nil:
@@ -134,7 +134,7 @@ func examine(data string, file File) (f finding, err error) {
 		f.action = actionDeleteCopy // nothing was lost
 	case file.ReportOnly:
 		f.action = actionReport
-	case was.Witnesses != witnesses, file.Optional && (now == nil || !now.sameFile(was)):
+	case was.WitnessesDigest != witnesses, file.MayBeRemoved && (now == nil || !now.sameFile(was)):
 		f.action = actionDeleteCopy
 	default:
 		f.action = actionRepair
@@ -150,14 +150,14 @@ func (f finding) apply(path string) error {
 	case actionDeleteCopy:
 		return durable.Remove(path + Suffix)
 	case actionRepair:
-		if err := durable.WriteFile(path, f.copy.Content, 0o600); err != nil {
+		if err := durable.WriteFile(path, f.backup.Content, 0o600); err != nil {
 			return err
 		}
 		repaired, err := readOriginal(path) // the copy must record the new inode
 		if err != nil || repaired == nil {
 			return err
 		}
-		repaired.Witnesses = f.copy.Witnesses
+		repaired.WitnessesDigest = f.backup.WitnessesDigest
 		return durable.WriteFile(path+Suffix, repaired.encode(), 0o600)
 	}
 

@@ -19,10 +19,10 @@ type directory struct {
 const first = `{"port":3128}`
 
 var files = []File{
-	{Name: "a", IsValid: json.Valid, Witnesses: []string{"a.previous"}},
+	{Name: "a", IsValid: json.Valid, WitnessFiles: []string{"a.previous"}},
 	{Name: "b", IsValid: json.Valid},
 	{Name: "list", IsValid: func([]byte) bool { return true }, ReportOnly: true},
-	{Name: "setting", IsValid: json.Valid, Optional: true},
+	{Name: "setting", IsValid: json.Valid, MayBeRemoved: true},
 }
 
 func newDirectory(t *testing.T) directory {
@@ -75,13 +75,13 @@ func TestEveryFlipAndCutIsRepairedOrReported(t *testing.T) {
 		d.overwrite("a", text)
 		d.overwrite("list", text)
 		got := d.keep()
-		if d.read("a") != first || d.read("list") != text || !slices.Equal(got.Repaired, []string{"a"}) || !slices.Equal(got.Damaged, []string{"list"}) {
+		if d.read("a") != first || d.read("list") != text || !slices.Equal(got.Repaired, []string{"a"}) || !slices.Equal(got.DamagedNotRepaired, []string{"list"}) {
 			t.Fatalf("%q: keep: got %+v, want a repaired and list reported as damaged", text, got)
 		}
 	}
 
 	d.replace("list", "")
-	if got := d.keep(); got.Damaged != nil {
+	if got := d.keep(); got.DamagedNotRepaired != nil {
 		t.Errorf("a list that was replaced still counts as damaged: %+v", got)
 	}
 }
@@ -90,7 +90,7 @@ func TestChangeOfOneBitByAProgramStays(t *testing.T) {
 	d := newDirectory(t)
 	d.replace("b", `{"port":3129}`)
 	old := readCopy(d.at("b"))
-	old.Changed-- // a coarse clock could give both files the same time
+	old.ChangedUnixNano-- // a coarse clock could give both files the same time
 	d.replace("b"+Suffix, string(old.encode()))
 	if got := d.keep(); got.Repaired != nil || d.read("b") != `{"port":3129}` {
 		t.Errorf("the change was undone: %+v", got)

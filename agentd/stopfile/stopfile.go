@@ -27,11 +27,11 @@ type Latch struct {
 	permanentPath, fallbackPath, stateName string
 }
 
-// Stop returns the latch that keeps the agent stopped.
-func Stop(d agentpath.Dirs) Latch { return newLatch(d, agentpath.LatchFile, "stopped") }
+// StopLatch returns the latch that keeps the agent stopped.
+func StopLatch(d agentpath.Dirs) Latch { return newLatch(d, agentpath.LatchFile, "stopped") }
 
-// Drain returns the latch that keeps the agent from starting sessions.
-func Drain(d agentpath.Dirs) Latch { return newLatch(d, agentpath.DrainFile, "drained") }
+// DrainLatch returns the latch that keeps the agent from starting sessions.
+func DrainLatch(d agentpath.Dirs) Latch { return newLatch(d, agentpath.DrainFile, "drained") }
 
 func newLatch(d agentpath.Dirs, name, stateName string) Latch {
 	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.FallbackDir(runtime.GOOS), name), stateName}
@@ -43,7 +43,7 @@ func (l Latch) Set() error {
 	if err == nil || exists(l.permanentPath) {
 		return nil
 	}
-	if _, unusable := installation.PrepareFallback(l.dirs); unusable != nil || l.write(l.fallbackPath) != nil {
+	if _, unusable := installation.PrepareFallbackRuntimeDir(l.dirs); unusable != nil || l.write(l.fallbackPath) != nil {
 		return fmt.Errorf("cannot record that the agent is %s: %w", l.stateName, err)
 	}
 	return nil
@@ -60,7 +60,7 @@ func (l Latch) write(path string) error {
 
 // Clear turns the latch off.
 func (l Latch) Clear() error {
-	// Remove the temporary file first. A concurrent Persist then finds it missing and undoes its own write.
+	// Remove the temporary file first. A concurrent PersistFromFallback then finds it missing and undoes its own write.
 	for _, path := range []string{l.fallbackPath, l.permanentPath} {
 		if path == l.fallbackPath && installation.CheckPrivate(filepath.Dir(path)) != nil {
 			continue // a file in a directory that is not private is not a latch, and must not prevent a start
@@ -86,8 +86,8 @@ func (l Latch) inFallback() bool {
 	return err == nil && installation.CheckPrivate(filepath.Dir(l.fallbackPath)) == nil
 }
 
-// Persist moves a temporary latch to the data directory if that directory has become writable.
-func (l Latch) Persist() {
+// PersistFromFallback moves a temporary latch to the data directory if that directory has become writable.
+func (l Latch) PersistFromFallback() {
 	if l.Temporary() && l.write(l.permanentPath) == nil && os.IsNotExist(os.Remove(l.fallbackPath)) {
 		durable.Remove(l.permanentPath) // the temporary file is gone, so a person has cleared the latch meanwhile: undo the write
 	}

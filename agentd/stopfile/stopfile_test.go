@@ -11,10 +11,10 @@ import (
 
 func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 	d := agentpath.Dirs{Data: filepath.Join(t.TempDir(), "data"), Runtime: filepath.Join(t.TempDir(), "run")}
-	l := Stop(d)
+	l := StopLatch(d)
 	expect := func(when string, err error, present, temporary bool) {
 		t.Helper()
-		if l.Persist(); err != nil || l.IsSet() != present || l.Temporary() != temporary {
+		if l.PersistFromFallback(); err != nil || l.IsSet() != present || l.Temporary() != temporary {
 			t.Errorf("%s: present %v, temporary %v, error %v", when, l.IsSet(), l.Temporary(), err)
 		}
 	}
@@ -38,7 +38,7 @@ func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
 	dir := d.FallbackDir(runtime.GOOS)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 
-	l := Stop(d)
+	l := StopLatch(d)
 	if err := l.Set(); err != nil || !l.Temporary() {
 		t.Fatalf("temporary %v, error %v", l.Temporary(), err)
 	}

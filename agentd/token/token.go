@@ -37,10 +37,10 @@ type entry struct {
 
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
-	Scope        string         // the workspace to which the token is limited, or "" for no limit
-	Login        *wire.SSHLogin // may be nil; read-only
-	RelaySession string         // the session of the relay over which the token was created, or ""
-	By           wire.Actor
+	Workspace      string         // the workspace to which the token is limited, or "" for no limit
+	LoginEnv       *wire.SSHLogin // may be nil; read-only
+	RelaySessionID string         // the session of the relay over which the token was created, or ""
+	MintedBy       wire.Actor
 }
 
 // Mint creates a token with the given lifetime. If `lifetime` is 0, it uses defaultLifetime.
@@ -56,7 +56,7 @@ func (s *Set) Mint(lifetime time.Duration, g Grant) (secret.Text, time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.prune(now)
+	s.pruneExpired(now)
 	if len(s.entries) >= maxTokens {
 		first := 0
 		for i := range s.entries {
@@ -67,15 +67,15 @@ func (s *Set) Mint(lifetime time.Duration, g Grant) (secret.Text, time.Time) {
 		s.entries = append(s.entries[:first], s.entries[first+1:]...)
 	}
 
-	if i := slices.IndexFunc(s.entries, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
-		e.Login = s.entries[i].Login // most tokens have identical login environments, so share one copy
+	if i := slices.IndexFunc(s.entries, func(o entry) bool { return reflect.DeepEqual(o.LoginEnv, e.LoginEnv) }); i >= 0 {
+		e.LoginEnv = s.entries[i].LoginEnv // most tokens have identical login environments, so share one copy
 	}
 
 	s.entries = append(s.entries, e)
 	return t, e.expiresAt
 }
 
-func (s *Set) prune(now time.Time) {
+func (s *Set) pruneExpired(now time.Time) {
 	kept := s.entries[:0]
 	for _, e := range s.entries {
 		if now.Before(e.expiresAt) {
@@ -93,7 +93,7 @@ func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.prune(time.Now())
+	s.pruneExpired(time.Now())
 	digests := make([]secret.Digest, len(s.entries))
 	for i := range s.entries {
 		digests[i] = s.entries[i].digest
@@ -106,11 +106,11 @@ func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	return Grant{}, false
 }
 
-// RevokeScope revokes all tokens that are limited to the workspace `scope`.
-func (s *Set) RevokeScope(scope string) {
+// RevokeForWorkspace revokes all tokens that are limited to the workspace `scope`.
+func (s *Set) RevokeForWorkspace(scope string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.Scope == scope })
+	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.Workspace == scope })
 }
 
 // RevokeAll revokes all tokens and returns how many there were.

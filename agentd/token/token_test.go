@@ -35,18 +35,18 @@ func TestTokenKeepsItsGrantUntilRevoked(t *testing.T) { // R31, R33
 	var s, restarted Set
 	expect := func(what string, text secret.Text, scope string, want bool) {
 		t.Helper()
-		if g, valid := s.Check(text); valid != want || g.Scope != scope {
-			t.Errorf("%s: got scope %q, valid %t; want %q, %t", what, g.Scope, valid, scope, want)
+		if g, valid := s.Check(text); valid != want || g.Workspace != scope {
+			t.Errorf("%s: got scope %q, valid %t; want %q, %t", what, g.Workspace, valid, scope, want)
 		}
 	}
 
 	full, _ := s.Mint(0, Grant{})
-	site, _ := s.Mint(0, Grant{Scope: "site"})
+	site, _ := s.Mint(0, Grant{Workspace: "site"})
 	foreign, _ := restarted.Mint(0, Grant{})
 	expect("workspace token", site, "site", true)
 	expect("token of another run", foreign, "", false)
 	expect("empty token", secret.FromString(""), "", false)
-	s.RevokeScope("site")
+	s.RevokeForWorkspace("site")
 	expect("revoked workspace token", site, "", false)
 	expect("full token", full, "", true)
 	s.RevokeAll()

@@ -4,7 +4,7 @@ package watch
 
 // startScan starts a scan by watching the target's directory.
 func startScan(t *Target) (scan, error) {
-	l, err := newNameScan(t)
+	l, err := newFsnotifyScan(t)
 	if err != nil {
 		return nil, err
 	}

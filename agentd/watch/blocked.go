@@ -10,31 +10,31 @@ import (
 
 // With kqueue, fsnotify finds new entries by listing a directory and opening each entry. It stops at the first one that
 // it cannot open, such as the dangling symbolic link that Emacs uses as a lock, and reports nothing about the names
-// after it. Such a directory is "blocked". A nameScan lists blocked directories itself, every existsInterval.
+// after it. Such a directory is "blocked". A fsnotifyScan lists blocked directories itself, every existenceCheckInterval.
 
-// stopsFsnotify reports whether fsnotify stops at this entry.
-func stopsFsnotify(at string) bool { return unix.Access(at, unix.R_OK) != nil }
+// isUnreadableEntry reports whether fsnotify stops at this entry.
+func isUnreadableEntry(at string) bool { return unix.Access(at, unix.R_OK) != nil }
 
 // markReported records that the client knows of an entry.
-func (l *nameScan) markReported(at string) {
+func (l *fsnotifyScan) markReported(at string) {
 	dir := filepath.Dir(at)
-	if l.namesByDir[dir] == nil {
-		l.namesByDir[dir] = map[string]bool{}
+	if l.reportedNamesByDir[dir] == nil {
+		l.reportedNamesByDir[dir] = map[string]bool{}
 	}
-	l.namesByDir[dir][filepath.Base(at)] = true
-	if stopsFsnotify(at) {
-		l.blockedDirs[dir] = true
+	l.reportedNamesByDir[dir][filepath.Base(at)] = true
+	if isUnreadableEntry(at) {
+		l.polledDirs[dir] = true
 	}
 }
 
 // wasReported reports whether the client knows of an entry.
-func (l *nameScan) wasReported(at string) bool {
-	return l.namesByDir[filepath.Dir(at)][filepath.Base(at)]
+func (l *fsnotifyScan) wasReported(at string) bool {
+	return l.reportedNamesByDir[filepath.Dir(at)][filepath.Base(at)]
 }
 
-// rescanBlocked reports the entries that have come and gone in blocked directories.
-func (l *nameScan) rescanBlocked() error {
-	for dir := range l.blockedDirs {
+// rescanPolledDirs reports the entries that have come and gone in blocked directories.
+func (l *fsnotifyScan) rescanPolledDirs() error {
+	for dir := range l.polledDirs {
 		if err := l.rescanDir(dir); err != nil {
 			return err
 		}
@@ -42,8 +42,8 @@ func (l *nameScan) rescanBlocked() error {
 	return nil
 }
 
-func (l *nameScan) rescanDir(dir string) error {
-	delete(l.blockedDirs, dir)
+func (l *fsnotifyScan) rescanDir(dir string) error {
+	delete(l.polledDirs, dir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the watch of the parent directory reports the change
@@ -66,11 +66,11 @@ func (l *nameScan) rescanDir(dir string) error {
 		}
 	}
 
-	for name := range l.namesByDir[dir] {
+	for name := range l.reportedNamesByDir[dir] {
 		if present[name] {
 			continue
 		}
-		if err := l.process(fsnotify.Event{Name: filepath.Join(dir, name), Op: fsnotify.Remove}); err != nil {
+		if err := l.handleEvent(fsnotify.Event{Name: filepath.Join(dir, name), Op: fsnotify.Remove}); err != nil {
 			return err
 		}
 	}

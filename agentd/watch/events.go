@@ -29,26 +29,26 @@ var errReaderReplaced = errors.New("this connection no longer receives events fr
 type eventQueue struct {
 	watchID string
 
-	mu            sync.Mutex
-	lines         [][]byte // the stored events, the oldest first
-	firstSeq      uint64
-	nextSeq       uint64 // number of the next event for the reader
-	unsentBytes   int
-	retainedBytes int
-	lastKey       eventKey // key of the last event
-	readerID      int      // number of the current reader
-	ended         bool
-	changed       chan struct{} // closed and replaced at every change
+	mu                sync.Mutex
+	encodedEvents     [][]byte // the stored events, the oldest first
+	oldestSeq         uint64
+	nextSendSeq       uint64 // number of the next event for the reader
+	unsentBytes       int
+	sentRetainedBytes int
+	lastKey           eventKey // key of the last event
+	readerID          int      // number of the current reader
+	ended             bool
+	changed           chan struct{} // closed and replaced at every change
 }
 
 // eventKey is used to detect duplicates: consecutive events with equal keys report the same change.
 type eventKey struct {
-	event string
-	path  wire.Bytes
+	eventType string
+	path      wire.Bytes
 }
 
 func newEventQueue(id string) *eventQueue {
-	return &eventQueue{watchID: id, firstSeq: 1, nextSeq: 1, changed: make(chan struct{})}
+	return &eventQueue{watchID: id, oldestSeq: 1, nextSendSeq: 1, changed: make(chan struct{})}
 }
 
 func (e *eventQueue) notify() {
@@ -63,7 +63,7 @@ func (e *eventQueue) append(ctx context.Context, ev wire.WatchEvent) (waited boo
 	repeats := ev.Event == wire.WatchModified || ev.Event == wire.WatchAttributes
 	for {
 		e.mu.Lock()
-		if repeats && k == e.lastKey && e.nextSeq < e.firstSeq+uint64(len(e.lines)) {
+		if repeats && k == e.lastKey && e.nextSendSeq < e.oldestSeq+uint64(len(e.encodedEvents)) {
 			e.mu.Unlock()
 			return waited, nil
 		}
@@ -82,13 +82,13 @@ func (e *eventQueue) append(ctx context.Context, ev wire.WatchEvent) (waited boo
 	}
 	defer e.mu.Unlock()
 
-	ev.Token = e.watchID + "." + strconv.FormatUint(e.firstSeq+uint64(len(e.lines)), 10)
+	ev.Token = e.watchID + "." + strconv.FormatUint(e.oldestSeq+uint64(len(e.encodedEvents)), 10)
 	line, err := json.Marshal(ev)
 	if err != nil {
 		return waited, err
 	}
 
-	e.lines = append(e.lines, append(line, '\n'))
+	e.encodedEvents = append(e.encodedEvents, append(line, '\n'))
 	e.unsentBytes += len(line) + eventOverhead
 	e.lastKey = k
 	e.notify()
@@ -109,17 +109,17 @@ func (e *eventQueue) attach(after uint64) (reader int, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	end := e.firstSeq + uint64(len(e.lines))
-	if after+1 < e.firstSeq || after+1 > end || after+1 > e.nextSeq {
+	end := e.oldestSeq + uint64(len(e.encodedEvents))
+	if after+1 < e.oldestSeq || after+1 > end || after+1 > e.nextSendSeq {
 		return 0, false
 	}
 
-	for n := after + 1; n < e.nextSeq; n++ {
-		size := len(e.lines[n-e.firstSeq]) - 1 + eventOverhead
-		e.unsentBytes, e.retainedBytes = e.unsentBytes+size, e.retainedBytes-size
+	for n := after + 1; n < e.nextSendSeq; n++ {
+		size := len(e.encodedEvents[n-e.oldestSeq]) - 1 + eventOverhead
+		e.unsentBytes, e.sentRetainedBytes = e.unsentBytes+size, e.sentRetainedBytes-size
 	}
 
-	e.nextSeq = after + 1
+	e.nextSendSeq = after + 1
 	e.readerID++
 	e.notify()
 	return e.readerID, true
@@ -146,8 +146,8 @@ func (e *eventQueue) take(ctx context.Context, reader int, buf []byte, max int) 
 			e.mu.Unlock()
 			return buf, errReaderReplaced
 		}
-		end := e.firstSeq + uint64(len(e.lines))
-		if e.nextSeq < end {
+		end := e.oldestSeq + uint64(len(e.encodedEvents))
+		if e.nextSendSeq < end {
 			break
 		}
 		over, changed := e.ended, e.changed
@@ -165,21 +165,21 @@ func (e *eventQueue) take(ctx context.Context, reader int, buf []byte, max int) 
 	}
 	defer e.mu.Unlock()
 
-	for end := e.firstSeq + uint64(len(e.lines)); e.nextSeq < end && len(buf) < max; e.nextSeq++ {
-		line := e.lines[e.nextSeq-e.firstSeq]
+	for end := e.oldestSeq + uint64(len(e.encodedEvents)); e.nextSendSeq < end && len(buf) < max; e.nextSendSeq++ {
+		line := e.encodedEvents[e.nextSendSeq-e.oldestSeq]
 		buf = append(buf, line...)
 		size := len(line) - 1 + eventOverhead
-		e.unsentBytes, e.retainedBytes = e.unsentBytes-size, e.retainedBytes+size
+		e.unsentBytes, e.sentRetainedBytes = e.unsentBytes-size, e.sentRetainedBytes+size
 	}
 
 	drop := 0
-	for ; e.retainedBytes > maxRetained; drop++ {
-		e.retainedBytes -= len(e.lines[drop]) - 1 + eventOverhead
-		e.lines[drop] = nil
+	for ; e.sentRetainedBytes > maxRetained; drop++ {
+		e.sentRetainedBytes -= len(e.encodedEvents[drop]) - 1 + eventOverhead
+		e.encodedEvents[drop] = nil
 	}
 
 	if drop > 0 {
-		e.lines, e.firstSeq = e.lines[drop:], e.firstSeq+uint64(drop)
+		e.encodedEvents, e.oldestSeq = e.encodedEvents[drop:], e.oldestSeq+uint64(drop)
 	}
 
 	e.notify()

@@ -144,14 +144,14 @@ func FuzzNotices(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		q := &inotifyQueue{dirChangesByEntry: map[dirEntryKey]int{}}
-		q.parse(b)
+		q.parseAndEnqueue(b)
 		bytes := 0
 		for _, n := range q.notices {
 			bytes += noticeOverhead + len(n.name)
 		}
 
-		if bytes != q.bytes || len(q.notices)*unix.SizeofInotifyEvent > len(b) {
-			t.Fatalf("%d bytes were parsed as %d bytes in %d notices", len(b), q.bytes, len(q.notices))
+		if bytes != q.queuedBytes || len(q.notices)*unix.SizeofInotifyEvent > len(b) {
+			t.Fatalf("%d bytes were parsed as %d bytes in %d notices", len(b), q.queuedBytes, len(q.notices))
 		}
 
 		for {
@@ -159,14 +159,14 @@ func FuzzNotices(f *testing.F) {
 			if !ok {
 				break
 			}
-			if n.changesDirTree() && q.hasDirChange(n.wd, n.name) &&
+			if n.changesDirTree() && q.hasQueuedDirChange(n.wd, n.name) &&
 				!slices.ContainsFunc(q.notices[q.head:], func(m inotifyNotice) bool { return m.wd == n.wd && m.name == n.name }) {
 				t.Fatalf("%+v is counted but not in the queue", n)
 			}
 		}
 
-		if q.bytes != 0 || len(q.dirChangesByEntry) != 0 {
-			t.Fatalf("%d bytes and %v remain", q.bytes, q.dirChangesByEntry)
+		if q.queuedBytes != 0 || len(q.dirChangesByEntry) != 0 {
+			t.Fatalf("%d bytes and %v remain", q.queuedBytes, q.dirChangesByEntry)
 		}
 
 		for rest := b; len(rest) > 0; {

@@ -18,21 +18,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire/macprivacy"
 )
 
-// nameScan watches a tree by name, for systems without inotify. It can miss a directory that is
+// fsnotifyScan watches a tree by name, for systems without inotify. It can miss a directory that is
 // renamed while it is being opened, and it reports a rename as a removal and a creation.
-type nameScan struct {
-	target       *Target
-	watcher      *fsnotify.Watcher
-	watchedDirs  map[string]bool // watched directories by absolute path
-	report       func(wire.WatchEvent) error
-	listingEvent string
+type fsnotifyScan struct {
+	target          *Target
+	watcher         *fsnotify.Watcher
+	watchedDirs     map[string]bool // watched directories by absolute path
+	report          func(wire.WatchEvent) error
+	listedEventType string
 
-	changes     <-chan fsnotify.Event      // notify.Events, except in tests
-	namesByDir  map[string]map[string]bool // the names in each watched directory
-	blockedDirs map[string]bool            // see stopsFsnotify
+	changes            <-chan fsnotify.Event      // watcher.Events, except in tests
+	reportedNamesByDir map[string]map[string]bool // the names in each watched directory
+	polledDirs         map[string]bool            // see isUnreadableEntry
 }
 
-func newNameScan(t *Target) (*nameScan, error) {
+func newFsnotifyScan(t *Target) (*fsnotifyScan, error) {
 	if !t.MayOpenByPath {
 		return nil, &wire.Refusal{
 			Code: wire.CodeForbidden,
@@ -47,14 +47,14 @@ func newNameScan(t *Target) (*nameScan, error) {
 		}
 	}
 	if err != nil {
-		return nil, nameScanError(err, t.Path)
+		return nil, fsnotifyError(err, t.Path)
 	}
 
-	return &nameScan{target: t, watcher: n, watchedDirs: map[string]bool{t.Path: true}, listingEvent: wire.WatchExists,
-		changes: n.Events, namesByDir: map[string]map[string]bool{}, blockedDirs: map[string]bool{}}, nil
+	return &fsnotifyScan{target: t, watcher: n, watchedDirs: map[string]bool{t.Path: true}, listedEventType: wire.WatchExists,
+		changes: n.Events, reportedNamesByDir: map[string]map[string]bool{}, polledDirs: map[string]bool{}}, nil
 }
 
-func nameScanError(err error, path string) error {
+func fsnotifyError(err error, path string) error {
 	switch {
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOSPC):
 		return &wire.Refusal{
@@ -70,17 +70,17 @@ func nameScanError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-func (l *nameScan) close() { l.watcher.Close() }
+func (l *fsnotifyScan) close() { l.watcher.Close() }
 
-func (l *nameScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.reportChange
-	err := l.list(l.target.Path)
+func (l *fsnotifyScan) run(ctx context.Context, t *reporter) error {
+	l.report = t.checkPathAndReport
+	err := l.reportAndWatchEntries(l.target.Path)
 	if err == nil {
-		l.listingEvent = wire.WatchCreated
+		l.listedEventType = wire.WatchCreated
 		err = t.reportReady()
 	}
 
-	pollTicker := time.NewTicker(existsInterval)
+	pollTicker := time.NewTicker(existenceCheckInterval)
 	defer pollTicker.Stop()
 
 	for err == nil {
@@ -89,20 +89,20 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 			err = ctx.Err()
 		case <-pollTicker.C:
 			if err = l.target.checkExists(); err == nil {
-				err = l.rescanBlocked()
+				err = l.rescanPolledDirs()
 			}
 		case ev, ok := <-l.changes:
 			if !ok {
 				return errors.New("the operating system stopped the watch")
 			}
-			err = l.process(ev)
+			err = l.handleEvent(ev)
 		case failed := <-l.watcher.Errors:
 			if errors.Is(failed, fs.ErrNotExist) {
 				continue // fsnotify could not open an entry, such as a dangling symbolic link
 			}
 			if errors.Is(failed, fsnotify.ErrEventOverflow) {
 				err = overflowError{wire.OverflowKernel}
-			} else if err = nameScanError(failed, l.target.Path); failed == nil {
+			} else if err = fsnotifyError(failed, l.target.Path); failed == nil {
 				return errors.New("the operating system stopped the watch")
 			}
 		}
@@ -111,15 +111,15 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 	return err
 }
 
-// list reports the entries of a directory that is already watched, and watches its
+// reportAndWatchEntries reports the entries of a directory that is already watched, and watches its
 // subdirectories.
-func (l *nameScan) list(dir string) error {
+func (l *fsnotifyScan) reportAndWatchEntries(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the watch of the parent directory reports the removal
 	}
 	if err != nil && dir == l.target.Path {
-		return nameScanError(err, dir)
+		return fsnotifyError(err, dir)
 	}
 
 	for _, e := range entries {
@@ -132,10 +132,10 @@ func (l *nameScan) list(dir string) error {
 }
 
 // handleListedEntry emits an event for a directory entry. If the entry is a subdirectory, it also watches it.
-func (l *nameScan) handleListedEntry(at string, dir bool) error {
+func (l *fsnotifyScan) handleListedEntry(at string, dir bool) error {
 	l.markReported(at)
-	if l.listingEvent != wire.WatchExists || l.target.ReportExisting {
-		if err := l.reportEntry(l.listingEvent, at, dir); err != nil {
+	if l.listedEventType != wire.WatchExists || l.target.ReportExisting {
+		if err := l.reportEntry(l.listedEventType, at, dir); err != nil {
 			return err
 		}
 	}
@@ -151,31 +151,31 @@ func (l *nameScan) handleListedEntry(at string, dir bool) error {
 	case errors.Is(err, fs.ErrPermission):
 		return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: l.relativePath(at), Directory: true, Reason: wire.UnwatchedForbidden})
 	case err != nil:
-		return nameScanError(err, at)
+		return fsnotifyError(err, at)
 	}
 
 	l.watchedDirs[at] = true
-	return l.list(at)
+	return l.reportAndWatchEntries(at)
 }
 
-func (l *nameScan) relativePath(at string) wire.Bytes {
+func (l *fsnotifyScan) relativePath(at string) wire.Bytes {
 	return wire.Bytes(strings.TrimPrefix(strings.TrimPrefix(at, l.target.Path), "/"))
 }
 
-func (l *nameScan) reportEntry(event, at string, dir bool) error {
-	if filepath.Dir(at) == l.target.Path && !l.target.includes(filepath.Base(at)) {
+func (l *fsnotifyScan) reportEntry(event, at string, dir bool) error {
+	if filepath.Dir(at) == l.target.Path && !l.target.includesTopLevel(filepath.Base(at)) {
 		return nil
 	}
 	return l.report(wire.WatchEvent{Event: event, Path: l.relativePath(at), Directory: dir})
 }
 
-func (l *nameScan) process(ev fsnotify.Event) error {
+func (l *fsnotifyScan) handleEvent(ev fsnotify.Event) error {
 	at := ev.Name
 	if at == l.target.Path {
 		switch {
 		case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
 			return goneError(l.target)
-		case ev.Has(fsnotify.Chmod) && l.target.Name == "":
+		case ev.Has(fsnotify.Chmod) && l.target.OnlyEntryName == "":
 			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, Directory: true})
 		}
 		return nil
@@ -183,20 +183,20 @@ func (l *nameScan) process(ev fsnotify.Event) error {
 
 	switch {
 	case ev.Has(fsnotify.Create):
-		if l.wasReported(at) && stopsFsnotify(at) {
+		if l.wasReported(at) && isUnreadableEntry(at) {
 			return nil // fsnotify reports such an entry again at each change of its directory
 		}
 		st, err := os.Lstat(at)
 		return l.handleListedEntry(at, err == nil && st.IsDir())
 	case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
 		dir := l.watchedDirs[at]
-		delete(l.namesByDir[filepath.Dir(at)], filepath.Base(at))
+		delete(l.reportedNamesByDir[filepath.Dir(at)], filepath.Base(at))
 		for d := range l.watchedDirs {
 			if d == at || strings.HasPrefix(d, at+"/") {
 				l.watcher.Remove(d) // Remove fails if the watch has already ended
 				delete(l.watchedDirs, d)
-				delete(l.namesByDir, d)
-				delete(l.blockedDirs, d)
+				delete(l.reportedNamesByDir, d)
+				delete(l.polledDirs, d)
 			}
 		}
 		return l.reportEntry(wire.WatchRemoved, at, dir)

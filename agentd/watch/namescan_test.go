@@ -25,7 +25,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 	target := Target{Dir: open(t, dir), Path: dir, MayOpenByPath: true, ReportExisting: true}
 	defer target.Dir.Close()
 
-	l, err := newNameScan(&target)
+	l, err := newFsnotifyScan(&target)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 func TestNameScanRefusesWorkspaceScope(t *testing.T) { // R33
 	dir := t.TempDir()
 	var refused *wire.Refusal
-	if _, err := newNameScan(&Target{Path: dir}); !errors.As(err, &refused) || refused.Code != wire.CodeForbidden {
+	if _, err := newFsnotifyScan(&Target{Path: dir}); !errors.As(err, &refused) || refused.Code != wire.CodeForbidden {
 		t.Fatalf("newNameScan: got %v, want a refusal as forbidden", err)
 	}
 }

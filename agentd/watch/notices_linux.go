@@ -16,30 +16,30 @@ import (
 // call, so a missing IN_MOVED_TO means that the entry was moved out of the tree.
 const movedToTimeout = 2 * time.Millisecond
 
-func (l *treeScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.reportChange
+func (l *inotifyScan) run(ctx context.Context, t *reporter) error {
+	l.report = t.checkPathAndReport
 	fd, err := unix.Openat(l.rootFd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return watchError(err, l.target.Path)
 	}
 
-	err = l.list(l.root, fd)
+	err = l.reportEntries(l.root, fd)
 	unix.Close(fd)
 	if err == nil {
-		err = l.watchMissing(l.root)
+		err = l.watchUnwatchedDirs(l.root)
 	}
 	if err == nil {
-		l.listingEvent = wire.WatchCreated
+		l.listedEventType = wire.WatchCreated
 		err = t.reportReady()
 	}
 
-	pollTicker := time.NewTicker(existsInterval)
+	pollTicker := time.NewTicker(existenceCheckInterval)
 	defer pollTicker.Stop()
 
 	for err == nil {
 		n, ok, failed := l.queue.next()
 		if ok {
-			err = l.process(ctx, n)
+			err = l.handleNotice(ctx, n)
 			continue
 		}
 
@@ -47,7 +47,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 			break
 		}
 
-		l.closeLastDir()
+		l.closeCachedDir()
 		select {
 		case <-ctx.Done():
 			err = ctx.Err()
@@ -60,8 +60,8 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 	return err
 }
 
-// process applies an inotify event to the in-memory tree and reports the change to the client.
-func (l *treeScan) process(ctx context.Context, x inotifyNotice) error {
+// handleNotice applies an inotify event to the in-memory tree and reports the change to the client.
+func (l *inotifyScan) handleNotice(ctx context.Context, x inotifyNotice) error {
 	if x.mask&unix.IN_Q_OVERFLOW != 0 {
 		return overflowError{wire.OverflowKernel}
 	}
@@ -85,7 +85,7 @@ func (l *treeScan) process(ctx context.Context, x inotifyNotice) error {
 		}
 		return nil
 	case x.name == "":
-		if n == l.root && x.mask&unix.IN_ATTRIB != 0 && l.target.Name == "" {
+		if n == l.root && x.mask&unix.IN_ATTRIB != 0 && l.target.OnlyEntryName == "" {
 			return l.report(wire.WatchEvent{Event: wire.WatchAttributes, Directory: true})
 		}
 		return nil // the watch of the parent directory reports the same change
@@ -99,9 +99,9 @@ func (l *treeScan) process(ctx context.Context, x inotifyNotice) error {
 
 	switch {
 	case x.mask&unix.IN_CREATE != 0:
-		return l.handleAdded(n, x.name, dir, n.wasListed(x.name, l.queue.lastDequeuedSeq()))
+		return l.handleAdded(n, x.name, dir, n.takeListedName(x.name, l.queue.lastDequeuedSeq()))
 	case x.mask&unix.IN_MOVED_TO != 0:
-		n.wasListed(x.name, 0)
+		n.takeListedName(x.name, 0)
 		n.lastMovedIn = movedInEntry{name: x.name, isDir: dir}
 		return l.handleAdded(n, x.name, dir, false)
 	case x.mask&unix.IN_DELETE != 0:
@@ -117,30 +117,30 @@ func (l *treeScan) process(ctx context.Context, x inotifyNotice) error {
 			return err
 		}
 		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // an unwatched directory may have become readable
-			return l.watchMissing(c)
+			return l.watchUnwatchedDirs(c)
 		}
 	}
 
 	return nil
 }
 
-func (l *treeScan) reportEntry(event string, n *node, name string, dir bool) error {
-	if n == l.root && !l.target.includes(name) {
+func (l *inotifyScan) reportEntry(event string, n *dirNode, name string, dir bool) error {
+	if n == l.root && !l.target.includesTopLevel(name) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.join(name)), Directory: dir})
+	return l.report(wire.WatchEvent{Event: event, Path: wire.Bytes(n.entryPath(name)), Directory: dir})
 }
 
 // handleAdded reports a new entry of a directory, unless a listing has already reported it (`known`). In
 // a recursive watch, it also watches a new directory.
-func (l *treeScan) handleAdded(n *node, name string, dir, known bool) error {
+func (l *inotifyScan) handleAdded(n *dirNode, name string, dir, known bool) error {
 	c := n.children[name]
 	switch {
 	case c != nil && c.wd >= 0 && dir:
 		// The name now belongs to a new directory, but inotify never reported the removal of the old one.
 		return overflowError{wire.OverflowChanged}
 	case c != nil && !dir:
-		l.removeSubtree(c)
+		l.unwatchSubtree(c)
 	}
 
 	if !known {
@@ -154,25 +154,25 @@ func (l *treeScan) handleAdded(n *node, name string, dir, known bool) error {
 	}
 
 	if c = n.children[name]; c == nil {
-		c = n.child(name)
+		c = n.addChild(name)
 		l.unwatchedCount++
 	}
 
-	return l.watchMissing(c)
+	return l.watchUnwatchedDirs(c)
 }
 
 // handleRemoved reports an entry that is gone, and removes it from the tree.
-func (l *treeScan) handleRemoved(n *node, name string, dir bool) error {
-	n.wasListed(name, 0)
+func (l *inotifyScan) handleRemoved(n *dirNode, name string, dir bool) error {
+	n.takeListedName(name, 0)
 	if c := n.children[name]; c != nil && dir {
-		l.removeSubtree(c)
+		l.unwatchSubtree(c)
 	}
 	return l.reportEntry(wire.WatchRemoved, n, name, dir)
 }
 
 // handleMovedFrom handles the first half of a rename (IN_MOVED_FROM). If another entry was moved to this name just
 // before, one system call may have exchanged the two entries. In that case, both names still exist.
-func (l *treeScan) handleMovedFrom(ctx context.Context, n *node, x inotifyNotice, movedIn movedInEntry) error {
+func (l *inotifyScan) handleMovedFrom(ctx context.Context, n *dirNode, x inotifyNotice, movedIn movedInEntry) error {
 	dir := x.mask&unix.IN_ISDIR != 0
 	to, paired := l.awaitMovedTo(ctx, x.cookie)
 	target := l.byWd[to.wd]
@@ -189,7 +189,7 @@ func (l *treeScan) handleMovedFrom(ctx context.Context, n *node, x inotifyNotice
 		return overflowError{wire.OverflowChanged}
 	default:
 		var err error
-		there, thereDir, err = l.exists(n, x.name)
+		there, thereDir, err = l.entryExists(n, x.name)
 		reappeared := paired && !back && there
 		if err != nil || (reappeared && (dir || thereDir)) {
 			return overflowError{wire.OverflowChanged}
@@ -211,12 +211,12 @@ func (l *treeScan) handleMovedFrom(ctx context.Context, n *node, x inotifyNotice
 }
 
 // awaitMovedTo waits for the IN_MOVED_TO event that completes the rename with the given cookie.
-func (l *treeScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNotice, bool) {
+func (l *inotifyScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNotice, bool) {
 	deadline := time.NewTimer(movedToTimeout)
 	defer deadline.Stop()
 
 	for over := false; ; {
-		if _, err := l.queue.drain(); err != nil {
+		if _, err := l.queue.drainKernelQueue(); err != nil {
 			return inotifyNotice{}, false // queue.next() returns this error later, which ends the scan
 		}
 		if to, ok := l.queue.takeMovedTo(cookie); ok || over {
@@ -234,24 +234,24 @@ func (l *treeScan) awaitMovedTo(ctx context.Context, cookie uint32) (inotifyNoti
 }
 
 // handleRenamed reports an entry that was moved within the tree, and moves its node.
-func (l *treeScan) handleRenamed(n *node, name string, to *node, toName string, dir bool) error {
-	n.wasListed(name, 0)
-	to.wasListed(toName, 0)
+func (l *inotifyScan) handleRenamed(n *dirNode, name string, to *dirNode, toName string, dir bool) error {
+	n.takeListedName(name, 0)
+	to.takeListedName(toName, 0)
 	c, there := n.children[name], to.children[toName]
 	switch {
 	case there != nil && there.wd >= 0 && dir: // two directories were exchanged
 		return overflowError{wire.OverflowChanged}
 	case there != nil:
-		l.removeSubtree(there)
+		l.unwatchSubtree(there)
 	case c != nil && !dir:
-		l.removeSubtree(c)
+		l.unwatchSubtree(c)
 	}
 
-	seen, seenTo := n != l.root || l.target.includes(name), to != l.root || l.target.includes(toName)
+	seen, seenTo := n != l.root || l.target.includesTopLevel(name), to != l.root || l.target.includesTopLevel(toName)
 	var err error
 	switch {
 	case seen && seenTo:
-		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed, From: wire.Bytes(n.join(name)), Path: wire.Bytes(to.join(toName)), Directory: dir})
+		err = l.report(wire.WatchEvent{Event: wire.WatchRenamed, From: wire.Bytes(n.entryPath(name)), Path: wire.Bytes(to.entryPath(toName)), Directory: dir})
 	case seen:
 		err = l.reportEntry(wire.WatchRemoved, n, name, dir)
 	case seenTo:
@@ -266,23 +266,23 @@ func (l *treeScan) handleRenamed(n *node, name string, to *node, toName string, 
 	}
 
 	if c == nil {
-		c = to.child(toName)
+		c = to.addChild(toName)
 		l.unwatchedCount++
 	} else {
 		delete(n.children, name)
 		c.parent, c.name = to, toName
 		if to.children == nil {
-			to.children = map[string]*node{}
+			to.children = map[string]*dirNode{}
 		}
 		to.children[toName] = c
 	}
 
-	return l.watchMissing(c)
+	return l.watchUnwatchedDirs(c)
 }
 
-// exists reports whether the name exists now, and whether it is a directory.
-func (l *treeScan) exists(n *node, name string) (there, dir bool, err error) {
-	fd, err := l.open(n)
+// entryExists reports whether the name exists now, and whether it is a directory.
+func (l *inotifyScan) entryExists(n *dirNode, name string) (there, dir bool, err error) {
+	fd, err := l.openVerifiedDir(n)
 	if err != nil {
 		return false, false, err
 	}

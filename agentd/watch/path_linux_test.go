@@ -42,7 +42,7 @@ func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 	w := &watch{target: Target{Dir: open(t, dir), Path: dir, MayOpenByPath: true}, events: newEventQueue("x")}
 	defer w.target.Dir.Close()
 
-	l, err := newNameScan(&w.target)
+	l, err := newFsnotifyScan(&w.target)
 	must(t, err)
 	l.changes = nil
 	ctx, cancel := context.WithCancel(t.Context())

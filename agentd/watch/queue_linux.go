@@ -55,11 +55,11 @@ type inotifyQueue struct {
 	notices           []inotifyNotice
 	head              int
 	dequeuedCount     uint64 // number of notices that were removed from the queue
-	bytes             int
+	queuedBytes       int
 	dirChangesByEntry map[dirEntryKey]int // for each name, how many queued notices create, delete or move a directory
 	err               error
 	buf               []byte
-	done              chan struct{}
+	readerDone        chan struct{}
 }
 
 func newInotifyQueue() (*inotifyQueue, error) {
@@ -69,7 +69,7 @@ func newInotifyQueue() (*inotifyQueue, error) {
 	}
 
 	q := &inotifyQueue{fd: fd, file: os.NewFile(uintptr(fd), "inotify"), arrived: make(chan struct{}, 1), dirChangesByEntry: map[dirEntryKey]int{},
-		buf: make([]byte, readSize), done: make(chan struct{})}
+		buf: make([]byte, readSize), readerDone: make(chan struct{})}
 	conn, err := q.file.SyscallConn()
 	if err != nil {
 		q.file.Close()
@@ -77,8 +77,8 @@ func newInotifyQueue() (*inotifyQueue, error) {
 	}
 
 	go func() {
-		defer close(q.done)
-		for q.collect(conn.Read) {
+		defer close(q.readerDone)
+		for q.awaitAndDrain(conn.Read) {
 			select {
 			case q.arrived <- struct{}{}:
 			default:
@@ -89,12 +89,12 @@ func newInotifyQueue() (*inotifyQueue, error) {
 	return q, nil
 }
 
-// collect waits until notices have arrived and reads them. It returns false if the queue is
+// awaitAndDrain waits until notices have arrived and reads them. It returns false if the queue is
 // closed or has failed.
-func (q *inotifyQueue) collect(read func(func(uintptr) bool) error) bool {
+func (q *inotifyQueue) awaitAndDrain(read func(func(uintptr) bool) error) bool {
 	more := false
 	err := read(func(uintptr) bool {
-		n, err := q.drain()
+		n, err := q.drainKernelQueue()
 		more = err == nil
 		return n > 0 || err != nil
 	})
@@ -112,8 +112,8 @@ func (q *inotifyQueue) collect(read func(func(uintptr) bool) error) bool {
 	return more
 }
 
-// drain moves all pending inotify events from the kernel to this queue. If it fails, it sets q.err.
-func (q *inotifyQueue) drain() (int, error) {
+// drainKernelQueue moves all pending inotify events from the kernel to this queue. If it fails, it sets q.err.
+func (q *inotifyQueue) drainKernelQueue() (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -127,10 +127,10 @@ func (q *inotifyQueue) drain() (int, error) {
 			return took, nil
 		case err != nil:
 			q.err = err
-		case q.bytes > maxQueue:
+		case q.queuedBytes > maxQueue:
 			q.err = overflowError{wire.OverflowKernel}
 		default:
-			q.parse(q.buf[:n])
+			q.parseAndEnqueue(q.buf[:n])
 			took += n
 		}
 	}
@@ -138,8 +138,8 @@ func (q *inotifyQueue) drain() (int, error) {
 	return took, q.err
 }
 
-// parse adds the notices in b to the list.
-func (q *inotifyQueue) parse(b []byte) {
+// parseAndEnqueue adds the notices in b to the list.
+func (q *inotifyQueue) parseAndEnqueue(b []byte) {
 	for len(b) >= unix.SizeofInotifyEvent {
 		size := unix.SizeofInotifyEvent + int64(binary.NativeEndian.Uint32(b[12:])) // an int can have 32 bits
 		if size > int64(len(b)) {
@@ -154,7 +154,7 @@ func (q *inotifyQueue) parse(b []byte) {
 
 func (q *inotifyQueue) add(n inotifyNotice) {
 	q.notices = append(q.notices, n)
-	q.bytes += noticeOverhead + len(n.name)
+	q.queuedBytes += noticeOverhead + len(n.name)
 	if n.changesDirTree() {
 		q.dirChangesByEntry[dirEntryKey{n.wd, n.name}]++
 	}
@@ -191,7 +191,7 @@ const maxPairDistance = 4096
 
 func (q *inotifyQueue) remove(i int) {
 	n := q.notices[i]
-	q.bytes -= noticeOverhead + len(n.name)
+	q.queuedBytes -= noticeOverhead + len(n.name)
 	if n.changesDirTree() {
 		b := dirEntryKey{n.wd, n.name}
 		if q.dirChangesByEntry[b]--; q.dirChangesByEntry[b] == 0 {
@@ -213,9 +213,9 @@ func (q *inotifyQueue) remove(i int) {
 	}
 }
 
-// hasDirChange reports whether a queued notice creates, deletes or moves a directory with this name. If so,
+// hasQueuedDirChange reports whether a queued notice creates, deletes or moves a directory with this name. If so,
 // the name may now refer to a different directory.
-func (q *inotifyQueue) hasDirChange(wd int, name string) bool {
+func (q *inotifyQueue) hasQueuedDirChange(wd int, name string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.dirChangesByEntry[dirEntryKey{wd, name}] > 0
@@ -240,5 +240,5 @@ func (q *inotifyQueue) lastDequeuedSeq() uint64 {
 
 func (q *inotifyQueue) close() {
 	q.file.Close()
-	<-q.done
+	<-q.readerDone
 }

@@ -40,7 +40,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 			w.events.mu.Lock()
 			defer w.events.mu.Unlock()
 			full = w.events.unsentBytes >= maxUnsent
-			return full || len(w.events.lines) >= sent
+			return full || len(w.events.encodedEvents) >= sent
 		}) {
 			t.Fatal("the changes are not reported")
 		}
@@ -52,7 +52,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 	}
 
 	w.events.mu.Lock()
-	held := w.events.unsentBytes + w.events.retainedBytes
+	held := w.events.unsentBytes + w.events.sentRetainedBytes
 	w.events.mu.Unlock()
 
 	if held > maxUnsent+maxRetained+64<<10 {
@@ -133,7 +133,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 		again(Target{Path: dir}, from).want("overflow resume", "ready")
 	}
 
-	for _, other := range []Target{{Path: dir, Shallow: true}, {Path: dir, Name: "a"}, {Path: dir + "/a"}} {
+	for _, other := range []Target{{Path: dir, Shallow: true}, {Path: dir, OnlyEntryName: "a"}, {Path: dir + "/a"}} {
 		again(other, token).want("overflow resume", "ready")
 	}
 
@@ -164,14 +164,14 @@ func TestOldSentEventsAreDeleted(t *testing.T) {
 		}
 	}
 
-	if e.retainedBytes > maxRetained || e.unsentBytes != 0 || len(e.lines)*len(name) > maxRetained {
-		t.Errorf("%d bytes and %d lines are kept, %d unsent", e.retainedBytes, len(e.lines), e.unsentBytes)
+	if e.sentRetainedBytes > maxRetained || e.unsentBytes != 0 || len(e.encodedEvents)*len(name) > maxRetained {
+		t.Errorf("%d bytes and %d lines are kept, %d unsent", e.sentRetainedBytes, len(e.encodedEvents), e.unsentBytes)
 	}
 	if _, ok := e.attach(1); ok {
 		t.Error("the second event was not deleted")
 	}
 
-	last := e.nextSeq - 1
+	last := e.nextSendSeq - 1
 	if _, ok := e.attach(last - 10); !ok {
 		t.Error("the last ten events were deleted")
 	}
@@ -194,16 +194,16 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	say(wire.WatchModified, "a")
 	say(wire.WatchCreated, "a")
 	say(wire.WatchCreated, "a")
-	if len(e.lines) != 5 {
-		t.Fatalf("e.lines = %q, want 5 entries", e.lines)
+	if len(e.encodedEvents) != 5 {
+		t.Fatalf("e.lines = %q, want 5 entries", e.encodedEvents)
 	}
 
 	reader, _ := e.attach(0)
 	e.append(t.Context(), wire.WatchEvent{Event: wire.WatchModified, Path: "a"})
 	e.take(t.Context(), reader, nil, 1<<20)
 	say(wire.WatchModified, "a") // not merged with the equal event before it, because a reader has already taken that event
-	if len(e.lines) != 7 {
-		t.Errorf("e.lines = %q, want 7 entries", e.lines)
+	if len(e.encodedEvents) != 7 {
+		t.Errorf("e.lines = %q, want 7 entries", e.encodedEvents)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestRemovedOrMovedDirectoryEndsWatch(t *testing.T) { // R35
 func TestSingleFileIsWatchedByName(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/f", nil, 0o600), os.Mkdir(dir+"/d", 0o700))
-	f := startWatch(t, newSet(t), Target{Path: dir, Name: "f"})
+	f := startWatch(t, newSet(t), Target{Path: dir, OnlyEntryName: "f"})
 	must(t, os.WriteFile(dir+"/g", []byte("x"), 0o600), os.Mkdir(dir+"/d/e", 0o700),
 		os.Rename(dir+"/g", dir+"/f"), os.Chmod(dir, 0o711), os.Chmod(dir+"/f", 0o640),
 		os.Rename(dir+"/f", dir+"/h"), os.Rename(dir+"/h", dir+"/i"), os.Mkdir(dir+"/f", 0o700), os.Mkdir(dir+"/f/x", 0o700), os.RemoveAll(dir+"/f"))

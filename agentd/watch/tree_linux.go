@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// node represents one directory in the watched tree.
-type node struct {
-	parent              *node
+// dirNode represents one directory in the watched tree.
+type dirNode struct {
+	parent              *dirNode
 	name                string
 	wd                  int // inotify watch descriptor; -1 if the directory is not watched
 	dev, ino            uint64
 	reportedUnwatchable bool // the client was told that this directory cannot be watched
-	children            map[string]*node
+	children            map[string]*dirNode
 	// `listedNames` holds the names that were reported when this directory was listed. Queued notices about these
 	// names are duplicates and are skipped. `listedUntilSeq` is the sequence number of the last possible duplicate.
 	listedNames    map[string]bool
@@ -42,15 +42,15 @@ type movedInEntry struct {
 	from  dirEntryKey
 }
 
-func (n *node) path() string {
+func (n *dirNode) relativePath() string {
 	if n.parent == nil {
 		return ""
 	}
-	return n.parent.join(n.name)
+	return n.parent.entryPath(n.name)
 }
 
-// join returns the path of a name in the directory.
-func (n *node) join(name string) string {
+// entryPath returns the path of a name in the directory.
+func (n *dirNode) entryPath(name string) string {
 	at := []string{name}
 	for ; n.parent != nil; n = n.parent {
 		at = append(at, n.name)
@@ -61,18 +61,18 @@ func (n *node) join(name string) string {
 	return strings.Join(at, "/")
 }
 
-func (n *node) child(name string) *node {
-	c := &node{parent: n, name: name, wd: -1}
+func (n *dirNode) addChild(name string) *dirNode {
+	c := &dirNode{parent: n, name: name, wd: -1}
 	if n.children == nil {
-		n.children = map[string]*node{}
+		n.children = map[string]*dirNode{}
 	}
 	n.children[name] = c
 	return c
 }
 
-// wasListed reports whether the name was in the directory's listing, and then forgets the name. `now` is the
+// takeListedName reports whether the name was in the directory's listing, and then forgets the name. `now` is the
 // sequence number of the current notice.
-func (n *node) wasListed(name string, now uint64) bool {
+func (n *dirNode) takeListedName(name string, now uint64) bool {
 	if now > n.listedUntilSeq {
 		n.listedNames = nil
 	}
@@ -81,26 +81,26 @@ func (n *node) wasListed(name string, now uint64) bool {
 	return known
 }
 
-// treeScan watches a directory tree with inotify. If events are lost, a new treeScan replaces it.
-type treeScan struct {
-	target         *Target
-	rootFd         int // file descriptor of the tree's root
-	root           *node
-	byWd           map[int]*node
-	queue          *inotifyQueue
-	report         func(wire.WatchEvent) error
-	listingEvent   string // event type for entries found by listing: "exists" in the initial scan, then "created"
-	unwatchedCount int    // number of nodes that are not watched
-	buf            []byte
+// inotifyScan watches a directory tree with inotify. If events are lost, a new inotifyScan replaces it.
+type inotifyScan struct {
+	target          *Target
+	rootFd          int // file descriptor of the tree's root
+	root            *dirNode
+	byWd            map[int]*dirNode
+	queue           *inotifyQueue
+	report          func(wire.WatchEvent) error
+	listedEventType string // event type for entries found by listing: "exists" in the initial scan, then "created"
+	unwatchedCount  int    // number of nodes that are not watched
+	direntBuf       []byte
 
 	// The directory that was opened last stays open, because its children are usually opened
 	// next.
-	lastDir *node
-	lastFd  int
+	cachedDir   *dirNode
+	cachedDirFd int
 }
 
 // testHook calls the test's hook, which can change the tree at this point.
-func (l *treeScan) testHook(step string) {
+func (l *inotifyScan) testHook(step string) {
 	if l.target.testHook != nil {
 		l.target.testHook(step)
 	}
@@ -111,14 +111,14 @@ func (l *treeScan) testHook(step string) {
 const inotifyMask = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MODIFY | unix.IN_CLOSE_WRITE |
 	unix.IN_ATTRIB | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR | unix.IN_EXCL_UNLINK
 
-func newTreeScan(t *Target) (*treeScan, error) {
+func newInotifyScan(t *Target) (*inotifyScan, error) {
 	q, err := newInotifyQueue()
 	if err != nil {
 		return nil, watchError(err, t.Path)
 	}
 
-	l := &treeScan{target: t, rootFd: int(t.Dir.Fd()), root: &node{wd: -1}, byWd: map[int]*node{}, queue: q, listingEvent: wire.WatchExists,
-		buf: make([]byte, 32<<10), lastFd: -1}
+	l := &inotifyScan{target: t, rootFd: int(t.Dir.Fd()), root: &dirNode{wd: -1}, byWd: map[int]*dirNode{}, queue: q, listedEventType: wire.WatchExists,
+		direntBuf: make([]byte, 32<<10), cachedDirFd: -1}
 	var st unix.Stat_t
 	if err = unix.Fstat(l.rootFd, &st); err == nil {
 		l.root.dev, l.root.ino = uint64(st.Dev), st.Ino
@@ -138,31 +138,31 @@ func addWatch(inotify, fd int) (int, error) {
 	return unix.InotifyAddWatch(inotify, fmt.Sprintf("/proc/self/fd/%d", fd), inotifyMask)
 }
 
-func (l *treeScan) close() {
-	l.closeLastDir()
+func (l *inotifyScan) close() {
+	l.closeCachedDir()
 	l.queue.close()
 }
 
-func (l *treeScan) closeLastDir() {
-	if l.lastFd >= 0 {
-		unix.Close(l.lastFd)
+func (l *inotifyScan) closeCachedDir() {
+	if l.cachedDirFd >= 0 {
+		unix.Close(l.cachedDirFd)
 	}
-	l.lastDir, l.lastFd = nil, -1
+	l.cachedDir, l.cachedDirFd = nil, -1
 }
 
 // errMoving means that a directory may have been moved away from its path in the tree. A notice that is in
 // the queue or about to arrive reports the new path.
 var errMoving = errors.New("the directory is being moved")
 
-// open opens a directory of the tree. It follows no symlinks. It checks that each directory along the path has
+// openVerifiedDir opens a directory of the tree. It follows no symlinks. It checks that each directory along the path has
 // the device and inode number recorded in its node.
-func (l *treeScan) open(n *node) (int, error) {
-	if n == l.lastDir {
-		return l.lastFd, nil
+func (l *inotifyScan) openVerifiedDir(n *dirNode) (int, error) {
+	if n == l.cachedDir {
+		return l.cachedDirFd, nil
 	}
 
-	l.closeLastDir()
-	var steps []*node
+	l.closeCachedDir()
+	var steps []*dirNode
 	for x := n; x.parent != nil; x = x.parent {
 		steps = append(steps, x)
 	}
@@ -186,29 +186,29 @@ func (l *treeScan) open(n *node) (int, error) {
 		}
 	}
 
-	l.lastDir, l.lastFd = n, fd
+	l.cachedDir, l.cachedDirFd = n, fd
 	return fd, nil
 }
 
 // watchAndList watches a directory, lists it, and adds nodes for its subdirectories. If the directory is
 // being moved, it does nothing, because a later notice reports the new path.
-func (l *treeScan) watchAndList(n *node) error {
+func (l *inotifyScan) watchAndList(n *dirNode) error {
 	fd, err := l.openAndWatch(n)
 	if err != nil {
 		return l.handleWatchError(n, err)
 	}
 	defer unix.Close(fd)
 	l.testHook("list")
-	return l.list(n, fd)
+	return l.reportEntries(n, fd)
 }
 
 // openAndWatch opens a directory and watches it, if it is still at its path in the tree.
-func (l *treeScan) openAndWatch(n *node) (int, error) {
+func (l *inotifyScan) openAndWatch(n *dirNode) (int, error) {
 	if n.parent.wd < 0 {
 		return -1, errMoving
 	}
 
-	at, err := l.open(n.parent)
+	at, err := l.openVerifiedDir(n.parent)
 	if err != nil {
 		return -1, err
 	}
@@ -227,16 +227,16 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 	if err == nil {
 		l.testHook("drain")
 		owner := l.byWd[wd]
-		_, err = l.queue.drain()
+		_, err = l.queue.drainKernelQueue()
 		switch {
 		case err != nil:
-		case l.queue.hasDirChange(n.parent.wd, n.name):
+		case l.queue.hasQueuedDirChange(n.parent.wd, n.name):
 			if owner == nil {
 				unix.InotifyRmWatch(l.queue.fd, uint32(wd))
 			}
 			err = errMoving
 		case owner != nil:
-			err = l.takeOverWatch(owner)
+			err = l.releaseStaleWatch(owner)
 		}
 	}
 	if err != nil {
@@ -254,15 +254,15 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory is already watched under another path")
 
-// takeOverWatch handles a directory that is already watched under another path, by the node `owner`. If that path is
-// stale, the directory was moved and the notice is still queued. takeOverWatch then marks `owner` as unwatched, so that
-// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and takeOverWatch
+// releaseStaleWatch handles a directory that is already watched under another path, by the node `owner`. If that path is
+// stale, the directory was moved and the notice is still queued. releaseStaleWatch then marks `owner` as unwatched, so that
+// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and releaseStaleWatch
 // returns errTwoPaths.
-func (l *treeScan) takeOverWatch(owner *node) error {
-	if owner == l.lastDir {
-		l.closeLastDir()
+func (l *inotifyScan) releaseStaleWatch(owner *dirNode) error {
+	if owner == l.cachedDir {
+		l.closeCachedDir()
 	}
-	if _, err := l.open(owner); err == nil {
+	if _, err := l.openVerifiedDir(owner); err == nil {
 		return errTwoPaths
 	}
 	delete(l.byWd, owner.wd)
@@ -273,7 +273,7 @@ func (l *treeScan) takeOverWatch(owner *node) error {
 
 // handleWatchError handles a failure to watch a directory. A moved or deleted directory is ignored. A directory that is
 // unreadable or has two paths is reported to the client once. Any other error is returned and ends the scan.
-func (l *treeScan) handleWatchError(n *node, err error) error {
+func (l *inotifyScan) handleWatchError(n *dirNode, err error) error {
 	var reason string
 	switch {
 	case errors.Is(err, errMoving), errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP), errors.Is(err, unix.ESTALE):
@@ -285,7 +285,7 @@ func (l *treeScan) handleWatchError(n *node, err error) error {
 	case errors.As(err, new(overflowError)):
 		return err
 	default:
-		return watchError(err, l.target.Path+"/"+n.path())
+		return watchError(err, l.target.Path+"/"+n.relativePath())
 	}
 
 	if n.reportedUnwatchable {
@@ -293,17 +293,17 @@ func (l *treeScan) handleWatchError(n *node, err error) error {
 	}
 
 	n.reportedUnwatchable = true
-	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.path()), Directory: true, Reason: reason})
+	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.relativePath()), Directory: true, Reason: reason})
 }
 
 // maxListed limits how many names from one directory listing are kept in node.listedNames.
 const maxListed = 1 << 16
 
-// list reports the entries of a directory that is already watched.
-func (l *treeScan) list(n *node, fd int) error {
+// reportEntries reports the entries of a directory that is already watched.
+func (l *inotifyScan) reportEntries(n *dirNode, fd int) error {
 	var names []string
 	for {
-		size, err := unix.ReadDirent(fd, l.buf)
+		size, err := unix.ReadDirent(fd, l.direntBuf)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -311,10 +311,10 @@ func (l *treeScan) list(n *node, fd int) error {
 			break
 		}
 		if err != nil {
-			return watchError(err, l.target.Path+"/"+n.path())
+			return watchError(err, l.target.Path+"/"+n.relativePath())
 		}
 
-		for b := l.buf[:size]; len(b) > 0; {
+		for b := l.direntBuf[:size]; len(b) > 0; {
 			var e entry
 			if e, b = parseEntry(b); e.name == "" || e.name == "." || e.name == ".." {
 				continue
@@ -337,10 +337,10 @@ func (l *treeScan) list(n *node, fd int) error {
 		}
 	}
 
-	if _, err := l.queue.drain(); err != nil {
+	if _, err := l.queue.drainKernelQueue(); err != nil {
 		return err
 	}
-	if n.listedUntilSeq = l.queue.lastQueuedSeq(); n.listedUntilSeq == 0 || (l.listingEvent == wire.WatchExists && !l.target.ReportExisting) {
+	if n.listedUntilSeq = l.queue.lastQueuedSeq(); n.listedUntilSeq == 0 || (l.listedEventType == wire.WatchExists && !l.target.ReportExisting) {
 		return nil
 	}
 
@@ -353,15 +353,15 @@ func (l *treeScan) list(n *node, fd int) error {
 }
 
 // handleListedEntry emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
-func (l *treeScan) handleListedEntry(n *node, e entry) error {
+func (l *inotifyScan) handleListedEntry(n *dirNode, e entry) error {
 	if e.isDir && l.target.recursive() && n.children[e.name] == nil {
-		n.child(e.name)
+		n.addChild(e.name)
 		l.unwatchedCount++
 	}
-	if (l.listingEvent == wire.WatchExists && !l.target.ReportExisting) || (n == l.root && !l.target.includes(e.name)) {
+	if (l.listedEventType == wire.WatchExists && !l.target.ReportExisting) || (n == l.root && !l.target.includesTopLevel(e.name)) {
 		return nil
 	}
-	return l.report(wire.WatchEvent{Event: l.listingEvent, Path: wire.Bytes(n.join(e.name)), Directory: e.isDir})
+	return l.report(wire.WatchEvent{Event: l.listedEventType, Path: wire.Bytes(n.entryPath(e.name)), Directory: e.isDir})
 }
 
 // entry is a directory entry, as returned by getdents64(2).
@@ -383,13 +383,13 @@ func parseEntry(b []byte) (entry, []byte) {
 	return entry{name: name, isDir: b[18] == unix.DT_DIR, typeUnknown: b[18] == unix.DT_UNKNOWN}, b[size:]
 }
 
-// watchMissing watches n and all directories below it, unless they are watched already.
-func (l *treeScan) watchMissing(n *node) error {
+// watchUnwatchedDirs watches n and all directories below it, unless they are watched already.
+func (l *inotifyScan) watchUnwatchedDirs(n *dirNode) error {
 	if l.unwatchedCount == 0 {
 		return nil
 	}
 
-	for todo := []*node{n}; len(todo) > 0; {
+	for todo := []*dirNode{n}; len(todo) > 0; {
 		x := todo[0]
 		todo = todo[1:]
 		if x.wd < 0 {
@@ -405,10 +405,10 @@ func (l *treeScan) watchMissing(n *node) error {
 	return nil
 }
 
-// removeSubtree removes a directory and everything below it from the tree.
-func (l *treeScan) removeSubtree(n *node) {
-	if n == l.lastDir {
-		l.closeLastDir()
+// unwatchSubtree removes a directory and everything below it from the tree.
+func (l *inotifyScan) unwatchSubtree(n *dirNode) {
+	if n == l.cachedDir {
+		l.closeCachedDir()
 	}
 
 	if n.wd >= 0 {
@@ -419,7 +419,7 @@ func (l *treeScan) removeSubtree(n *node) {
 	}
 
 	for _, c := range n.children {
-		l.removeSubtree(c)
+		l.unwatchSubtree(c)
 	}
 
 	if n.parent != nil && n.parent.children[n.name] == n {

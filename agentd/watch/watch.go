@@ -24,18 +24,18 @@ const (
 	resumeTimeout = 2 * time.Minute
 	// restartDelay is the delay before retrying a scan that lost events while it was still listing the tree.
 	restartDelay = 500 * time.Millisecond
-	// existsInterval is how often to check whether the watched directory still exists. The watch
+	// existenceCheckInterval is how often to check whether the watched directory still exists. The watch
 	// keeps the directory open, and not every system reports the removal of an open directory.
-	existsInterval = time.Second
+	existenceCheckInterval = time.Second
 )
 
 // Target describes what to watch.
 type Target struct {
-	Dir           *os.File // the open directory; the watch closes it
-	Path          string   // absolute path of Dir, for display
-	Name          string   // watch only this entry; "" means the directory and everything below
-	MayOpenByPath bool     // true if Path may be opened by name, i.e. the client is not confined to a workspace
-	Scope         string   // the workspace of the client's token; only a client with the same scope can resume the watch
+	Dir            *os.File // the open directory; the watch closes it
+	Path           string   // absolute path of Dir, for display
+	OnlyEntryName  string   // watch only this entry; "" means the directory and everything below
+	MayOpenByPath  bool     // true if Path may be opened by name, i.e. the client is not confined to a workspace
+	TokenWorkspace string   // the workspace of the client's token; only a client with the same scope can resume the watch
 
 	Shallow        bool // watch only the directory's own entries
 	ReportExisting bool // report existing entries first
@@ -43,9 +43,9 @@ type Target struct {
 	testHook func(step string) // called at points where tests change the tree
 }
 
-// matches reports whether a client that requests the target o is allowed to resume a watch of t.
-func (t *Target) matches(o *Target) bool {
-	samePath := t.Scope == o.Scope && t.Path == o.Path && t.Name == o.Name
+// allowsResumeBy reports whether a client that requests the target o is allowed to resume a watch of t.
+func (t *Target) allowsResumeBy(o *Target) bool {
+	samePath := t.TokenWorkspace == o.TokenWorkspace && t.Path == o.Path && t.OnlyEntryName == o.OnlyEntryName
 	return samePath && t.Shallow == o.Shallow && t.ReportExisting == o.ReportExisting
 }
 
@@ -124,7 +124,7 @@ func (s *Set) resume(t *Target, token string) *Reader {
 	id, number, _ := strings.Cut(token, ".")
 	w := s.watches[id]
 	after, err := strconv.ParseUint(number, 10, 62)
-	if w == nil || err != nil || !w.target.matches(t) {
+	if w == nil || err != nil || !w.target.allowsResumeBy(t) {
 		return nil
 	}
 
@@ -256,10 +256,10 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 		case ctx.Err() != nil:
 			return
 		case errors.As(err, &o):
-			if t.wasBlocked && o.reason == wire.OverflowKernel {
+			if t.blockedBySlowReader && o.reason == wire.OverflowKernel {
 				o.reason = wire.OverflowReader
 			}
-			t.wasBlocked = false
+			t.blockedBySlowReader = false
 			t.report(wire.WatchEvent{Event: wire.WatchOverflow, Reason: o.reason})
 			if !t.sentReady {
 				select {
@@ -288,17 +288,17 @@ type scan interface {
 
 // reporter adds the events of a scan to the queue of the watch.
 type reporter struct {
-	ctx        context.Context
-	events     *eventQueue
-	target     *Target
-	sentReady  bool
-	wasBlocked bool // true if a slow reader has blocked the queue since the last overflow
+	ctx                 context.Context
+	events              *eventQueue
+	target              *Target
+	sentReady           bool
+	blockedBySlowReader bool // true if a slow reader has blocked the queue since the last overflow
 }
 
-// reportChange is like report, but fails if the change has happened in a directory that has lost its path.
-func (t *reporter) reportChange(ev wire.WatchEvent) error {
+// checkPathAndReport is like report, but fails if the change has happened in a directory that has lost its path.
+func (t *reporter) checkPathAndReport(ev wire.WatchEvent) error {
 	if t.sentReady {
-		if err := t.target.checkPath(); err != nil {
+		if err := t.target.checkPathUnchanged(); err != nil {
 			return err
 		}
 	}
@@ -307,7 +307,7 @@ func (t *reporter) reportChange(ev wire.WatchEvent) error {
 
 func (t *reporter) report(ev wire.WatchEvent) error {
 	waited, err := t.events.append(t.ctx, ev)
-	t.wasBlocked = t.wasBlocked || waited
+	t.blockedBySlowReader = t.blockedBySlowReader || waited
 	return err
 }
 
@@ -317,23 +317,25 @@ func (t *reporter) reportReady() error {
 	return t.report(wire.WatchEvent{Event: wire.WatchReady, Root: wire.Bytes(t.target.Path)})
 }
 
-// includes reports whether the watch covers the top-level entry with the given name.
-func (t *Target) includes(name string) bool { return t.Name == "" || t.Name == name }
+// includesTopLevel reports whether the watch covers the top-level entry with the given name.
+func (t *Target) includesTopLevel(name string) bool {
+	return t.OnlyEntryName == "" || t.OnlyEntryName == name
+}
 
 // recursive reports whether subdirectories are watched too.
-func (t *Target) recursive() bool { return t.Name == "" && !t.Shallow }
+func (t *Target) recursive() bool { return t.OnlyEntryName == "" && !t.Shallow }
 
 // checkExists returns an error if the directory has been removed, or has lost its path.
 func (t *Target) checkExists() error {
 	if st, err := t.Dir.Stat(); err == nil && isRemoved(st) {
 		return goneError(t)
 	}
-	return t.checkPath()
+	return t.checkPathUnchanged()
 }
 
-// checkPath returns an error if the directory exists, but Path does not lead to it. The kernel reports nothing if a
+// checkPathUnchanged returns an error if the directory exists, but Path does not lead to it. The kernel reports nothing if a
 // parent directory is renamed, a symbolic link in the path is changed, or a file system is mounted on the path.
-func (t *Target) checkPath() error {
+func (t *Target) checkPathUnchanged() error {
 	named, err := os.Stat(t.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return nil // the path may still be right

@@ -22,8 +22,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// checkRepo returns an error if a workspace is not allowed to use this repository.
-func checkRepo(p wire.WorkspaceRepo) error {
+// validateRepoSpec returns an error if a workspace is not allowed to use this repository.
+func validateRepoSpec(p wire.WorkspaceRepo) error {
 	err := p.Check()
 	switch {
 	case errors.Is(err, wire.ErrRepoSecret):
@@ -34,9 +34,9 @@ func checkRepo(p wire.WorkspaceRepo) error {
 	return nil
 }
 
-// withoutUser strips the user name from a repository's HTTP URL, because URLs that differ only in the user name
+// stripURLUser strips the user name from a repository's HTTP URL, because URLs that differ only in the user name
 // lead to the same repository.
-func withoutUser(repo string) string {
+func stripURLUser(repo string) string {
 	scheme, rest, _ := strings.Cut(repo, "://")
 	host, _, _ := strings.Cut(rest, "/")
 	if at := strings.LastIndexByte(host, '@'); at >= 0 && strings.Contains(strings.ToLower(scheme), "http") {
@@ -67,7 +67,7 @@ func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string
 		}
 	}
 
-	return g.notes, nil
+	return g.userNotes, nil
 }
 
 // adoptOriginURLs returns the repositories of r. Each gets its wanted URL, if the person has made that the origin of its checkout.
@@ -78,22 +78,22 @@ func (m *Manager) adoptOriginURLs(ctx context.Context, r *record, wanted []wire.
 		return repos
 	}
 	for i, p := range repos {
-		if withoutUser(p.URL) != wanted[i].URL && g.checkOrigin(ctx, wanted[i], filepath.Join(r.Path, p.Dir)) == nil {
+		if stripURLUser(p.URL) != wanted[i].URL && g.checkOrigin(ctx, wanted[i], filepath.Join(r.Path, p.Dir)) == nil {
 			repos[i].URL = wanted[i].URL
 		}
 	}
 	return repos
 }
 
-// git runs git for one workspace.
-type git struct {
+// gitRunner runs git for one workspace.
+type gitRunner struct {
 	program     string
 	env         []string
 	umask       int
 	manager     *Manager
-	record      *record
+	workspace   *record
 	hostKeys    []wire.RepoHostKey
-	notes       []string
+	userNotes   []string
 	readTimeout time.Duration // timeout for a git command that only reads a checkout
 }
 
@@ -101,7 +101,7 @@ type git struct {
 // session can replace that file with something that blocks git, such as a FIFO.
 const gitReadTimeout = 30 * time.Second
 
-func (m *Manager) newGit(ctx context.Context, r *record, env map[string]string) (*git, error) {
+func (m *Manager) newGit(ctx context.Context, r *record, env map[string]string) (*gitRunner, error) {
 	all := m.environ(ctx, r, env)
 	program, err := lookPath("git", all)
 	if err != nil {
@@ -109,21 +109,21 @@ func (m *Manager) newGit(ctx context.Context, r *record, env map[string]string) 
 			WithHint("install git on the machine; fleet does not install tools")
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
-	return &git{program: program, env: all, umask: login.Umask(ctx, m.Umask), manager: m, record: r, readTimeout: gitReadTimeout}, nil
+	return &gitRunner{program: program, env: all, umask: login.Umask(ctx, m.Umask), manager: m, workspace: r, readTimeout: gitReadTimeout}, nil
 }
 
 // command returns a command of git for the repository at dir. If that is damaged, git does not take one above it.
-func (g *git) command(dir string, args ...string) command {
+func (g *gitRunner) command(dir string, args ...string) command {
 	env := append(slices.Clip(g.env), "GIT_CEILING_DIRECTORIES="+filepath.Dir(dir))
 	return command{argv: append([]string{g.program}, args...), env: env, dir: dir, umask: g.umask, timeout: checkoutTimeout, wantStdout: true}
 }
 
-func (g *git) run(ctx context.Context, dir string, args ...string) (out, tail string, err error) {
+func (g *gitRunner) run(ctx context.Context, dir string, args ...string) (out, tail string, err error) {
 	return run(ctx, g.command(dir, args...))
 }
 
 // output returns the standard output without its final line end. The error has what git has printed.
-func (g *git) output(ctx context.Context, dir string, args ...string) (string, error) {
+func (g *gitRunner) output(ctx context.Context, dir string, args ...string) (string, error) {
 	out, tail, err := g.run(ctx, dir, args...)
 	if err != nil {
 		return "", fmt.Errorf("git %s failed: %w%s", args[0], err, formatTail(tail))
@@ -131,12 +131,12 @@ func (g *git) output(ctx context.Context, dir string, args ...string) (string, e
 	return strings.TrimSuffix(out, "\n"), nil
 }
 
-func (g *git) notef(format string, args ...any) {
-	g.notes = append(g.notes, fmt.Sprintf(format, args...))
+func (g *gitRunner) addNotef(format string, args ...any) {
+	g.userNotes = append(g.userNotes, fmt.Sprintf(format, args...))
 }
 
 // ensureCheckout verifies or creates one checkout.
-func (g *git) ensureCheckout(ctx context.Context, p wire.WorkspaceRepo, at string) error {
+func (g *gitRunner) ensureCheckout(ctx context.Context, p wire.WorkspaceRepo, at string) error {
 	switch _, err := os.Lstat(filepath.Join(at, ".git")); {
 	case err == nil:
 		return g.checkOrigin(ctx, p, at)
@@ -146,10 +146,10 @@ func (g *git) ensureCheckout(ctx context.Context, p wire.WorkspaceRepo, at strin
 	if entries, err := os.ReadDir(at); err == nil && len(entries) > 0 {
 		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not empty and not a checkout of %s", at, p.URL)
 	}
-	return g.clone(ctx, p, at)
+	return g.createCheckout(ctx, p, at)
 }
 
-func (g *git) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) error {
+func (g *gitRunner) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) error {
 	asking, cancel := context.WithTimeout(ctx, g.readTimeout)
 	defer cancel()
 
@@ -162,8 +162,8 @@ func (g *git) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) 
 		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not a usable checkout: git did not report its origin within %v", at, g.readTimeout)
 	case err != nil && tail != "":
 		return wire.NewRefusal(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
-	case err != nil || withoutUser(origin) != withoutUser(p.URL):
-		return wire.NewRefusal(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
+	case err != nil || stripURLUser(origin) != stripURLUser(p.URL):
+		return wire.NewRefusal(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, stripURLUser(origin), p.URL).
 			WithHint(
 				"to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
 					printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
@@ -172,33 +172,33 @@ func (g *git) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) 
 	return nil
 }
 
-// clone clones into a temporary directory next to the workspace, and then renames the complete
+// createCheckout clones into a temporary directory next to the workspace, and then renames the complete
 // checkout to its final path.
-func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err error) {
-	beside := filepath.Dir(g.record.Path)
-	removeAbandonedClones(beside, g.record.Name)
-	tmp, err := os.MkdirTemp(beside, clonePrefix(g.record.Name))
+func (g *gitRunner) createCheckout(ctx context.Context, p wire.WorkspaceRepo, at string) (err error) {
+	beside := filepath.Dir(g.workspace.Path)
+	removeAbandonedClones(beside, g.workspace.Name)
+	tmp, err := os.MkdirTemp(beside, clonePrefix(g.workspace.Name))
 	if err != nil {
 		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
 	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
 
 	whole := filepath.Join(tmp, "checkout")
-	if err := g.download(ctx, p.URL, whole); err != nil {
+	if err := g.cloneWithRetries(ctx, p.URL, whole); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
 
-	if err := g.switchTo(ctx, p, whole); err != nil {
+	if err := g.checkOutOrCreateRef(ctx, p, whole); err != nil {
 		return cmp.Or[error](ctx.Err(), wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot check out %s of %s: %v", p.Branch, p.URL, err))
 	}
 
-	g.addSubmodules(ctx, p.URL, whole, at)
-	g.recordFetched(ctx, whole)
+	g.initSubmodules(ctx, p.URL, whole, at)
+	g.recordClonedHeadAndTags(ctx, whole)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 
-	if at == g.record.Path {
+	if at == g.workspace.Path {
 		st, err := os.Stat(whole)
 		if err == nil {
 			// The checkout replaces the workspace's directory, so it gets the same mode, 0700. It keeps its setgid

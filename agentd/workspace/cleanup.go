@@ -12,45 +12,45 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// Clean runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does Clean.
+// RunCleanupScript runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does RunCleanupScript.
 // countSessions() returns the number of sessions in the workspace. If there are any, the script does not run.
-func (m *Manager) Clean(ctx context.Context, name string, env map[string]string, countSessions func() (int, error)) (*wire.Workspace, error) {
-	h := m.lockFor(name)
-	defer m.releaseLock(name, h)
+func (m *Manager) RunCleanupScript(ctx context.Context, name string, env map[string]string, countSessions func() (int, error)) (*wire.Workspace, error) {
+	h := m.retainLockEntry(name)
+	defer m.releaseLockEntry(name, h)
 
 	h.Lock()
 	defer h.Unlock()
 
-	r, err := m.loadIdle(ctx, name, countSessions)
+	r, err := m.loadIfUnused(ctx, name, countSessions)
 	switch {
 	case err != nil:
 		return nil, err
-	case r.Cleaned:
+	case r.CleanedForRemoval:
 		return nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", name)
-	case r.Cleanup == "":
+	case r.CleanupScript == "":
 		return r.describe(), nil
 	}
 
-	tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.Cleanup, env)
+	tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.CleanupScript, env)
 	if notStarted := new(wire.Refusal); errors.As(err, &notStarted) {
 		return nil, notStarted
 	}
 	if err != nil {
-		return nil, scriptFailure("cleanup", name, err, tail)
+		return nil, scriptFailedError("cleanup", name, err, tail)
 	}
 
 	m.Log.Info("workspace cleaned", "workspace", name)
 	return r.describe(), nil
 }
 
-// loadIdle returns the record of a workspace in which no session runs. The caller holds the workspace's lock.
-func (m *Manager) loadIdle(ctx context.Context, name string, countSessions func() (int, error)) (*record, error) {
+// loadIfUnused returns the record of a workspace in which no session runs. The caller holds the workspace's lock.
+func (m *Manager) loadIfUnused(ctx context.Context, name string, countSessions func() (int, error)) (*record, error) {
 	r, err := m.load(name)
 	if err != nil {
 		return nil, err
 	}
 
-	n, err := m.countRemainingSessions(ctx, countSessions)
+	n, err := m.countSessionsAfterGrace(ctx, countSessions)
 	if err != nil {
 		return nil, err
 	}
@@ -69,25 +69,25 @@ func (m *Manager) loadIdle(ctx context.Context, name string, countSessions func(
 func (m *Manager) Remove(
 	ctx context.Context, name string, req wire.WorkspaceRemoval, countSessions func() (int, error), forgetSessions func() error,
 ) (*wire.WorkspaceRemoved, error) {
-	h := m.lockFor(name)
-	defer m.releaseLock(name, h)
+	h := m.retainLockEntry(name)
+	defer m.releaseLockEntry(name, h)
 
 	h.Lock()
 	defer h.Unlock()
 
-	r, err := m.loadIdle(ctx, name, countSessions)
+	r, err := m.loadIfUnused(ctx, name, countSessions)
 	if err != nil {
 		return nil, err
 	}
 
 	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
-	if !r.Cleaned {
+	if !r.CleanedForRemoval {
 		_, err := os.Stat(r.Path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
 		}
-		if err == nil && r.Cleanup != "" {
-			tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.Cleanup, req.Env)
+		if err == nil && r.CleanupScript != "" {
+			tail, err := m.runWorkspaceScript(ctx, r, "cleanup", r.CleanupScript, req.Env)
 			if ctx.Err() != nil {
 				return nil, ctx.Err() // the client has disconnected and would not learn the result
 			}
@@ -97,7 +97,7 @@ func (m *Manager) Remove(
 			}
 		}
 
-		r.Cleaned = true
+		r.CleanedForRemoval = true
 		if err := m.save(r); err != nil && !wire.IsDiskFull(err) { // continue on a full disk, because the removal frees space
 			return nil, err
 		}
@@ -110,7 +110,7 @@ func (m *Manager) Remove(
 		return nil, ctx.Err()
 	}
 
-	keptName := m.keptName(r)
+	keptName := m.chooseKeptName(r)
 	if len(done.Unsaved) > 0 {
 		err = m.moveAside(ctx, r, keptPath(r, keptName))
 	} else {
@@ -123,7 +123,7 @@ func (m *Manager) Remove(
 	if err := forgetSessions(); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
 	}
-	if done.Kept, err = m.retireRecord(r, keptName); err != nil {
+	if done.Kept, err = m.deleteOrKeepRecord(r, keptName); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
 	}
 
@@ -135,10 +135,10 @@ func (m *Manager) Remove(
 // after its client has received the end of the session.
 const exitDelay = 2 * time.Second
 
-// countRemainingSessions returns the number of sessions that still use a workspace. It first waits for sessions
+// countSessionsAfterGrace returns the number of sessions that still use a workspace. It first waits for sessions
 // that are just ending, so that a client can remove the workspace right after its last session. The
 // caller holds the workspace's lock, so no session can start.
-func (m *Manager) countRemainingSessions(ctx context.Context, countSessions func() (int, error)) (int, error) {
+func (m *Manager) countSessionsAfterGrace(ctx context.Context, countSessions func() (int, error)) (int, error) {
 	for end := time.Now().Add(exitDelay); ; {
 		n, err := countSessions()
 		if err != nil {

@@ -15,7 +15,7 @@ func TestCleanRunsTheScriptAndKeepsTheFiles(t *testing.T) {
 	w := newTestManager(t)
 	path := w.create(wire.WorkspaceRequest{Name: "a", Cleanup: "mkdir cleaned"}).Path
 	clean := func(sessions int) error {
-		_, err := w.Clean(t.Context(), "a", nil, func() (int, error) { return sessions, nil })
+		_, err := w.RunCleanupScript(t.Context(), "a", nil, func() (int, error) { return sessions, nil })
 		return err
 	}
 
@@ -42,7 +42,7 @@ func TestUnsavedCountsWorkThatOnlyTheWorkspaceHas(t *testing.T) {
 	path := w.create(wire.WorkspaceRequest{Name: "a", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Dir: "lib"}}}).Path
 	expect := func(want ...wire.UnsavedCheckout) {
 		t.Helper()
-		got, err := w.Unsaved(t.Context(), "a")
+		got, err := w.ListUnsavedWork(t.Context(), "a")
 		if err != nil || !slices.Equal(got.Checkouts, want) {
 			t.Fatalf(`Unsaved("a"): got %+v, error %v; want Checkouts %v and no error`, got, err, want)
 		}

@@ -18,11 +18,11 @@ const (
 	sshRefusedKey  = "Permission denied ("
 )
 
-// download clones a repository to the new directory `to`. It takes objects from another checkout of the repository, and
+// cloneWithRetries clones a repository to the new directory `to`. It takes objects from another checkout of the repository, and
 // copies them, so that the new checkout does not depend on the other one.
-func (g *git) download(ctx context.Context, url, to string) error {
-	g.forbidPrompts(ctx, filepath.Dir(to))
-	sibling := g.manager.findCheckout(url)
+func (g *gitRunner) cloneWithRetries(ctx context.Context, url, to string) error {
+	g.setSSHBatchMode(ctx, filepath.Dir(to))
+	sibling := g.manager.findAnyCheckoutOf(url)
 	clone := func() (tail string, err error) {
 		args := []string{"clone", "--quiet", "--origin", "origin"}
 		if sibling != "" {
@@ -33,22 +33,22 @@ func (g *git) download(ctx context.Context, url, to string) error {
 	}
 
 	tail, err := clone()
-	if err != nil && strings.Contains(tail, sshUnknownHost) && g.addHostKeys(ctx, url) {
+	if err != nil && strings.Contains(tail, sshUnknownHost) && g.addToKnownHosts(ctx, url) {
 		tail, err = clone()
 	}
-	if err != nil && sibling != "" && accessHint(url, tail) == "" && rmtree.Remove(to) == nil {
+	if err != nil && sibling != "" && sshAccessHint(url, tail) == "" && rmtree.Remove(to) == nil {
 		sibling = "" // it may be damaged, or have been removed meanwhile
 		tail, err = clone()
 	}
 	if err != nil {
-		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, formatTail(tail)).WithHint(accessHint(url, tail))
+		return wire.NewRefusal(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, formatTail(tail)).WithHint(sshAccessHint(url, tail))
 	}
 
 	return nil
 }
 
-// accessHint returns a hint if git's output shows that ssh has not logged in, and otherwise "".
-func accessHint(url, tail string) string {
+// sshAccessHint returns a hint if git's output shows that ssh has not logged in, and otherwise "".
+func sshAccessHint(url, tail string) string {
 	switch {
 	case strings.Contains(tail, sshUnknownHost):
 		return "to see and confirm the server's host key, run: fleet exec -t -A MACHINE -- " + printable.Shell("git", "ls-remote", url, "HEAD")
@@ -58,22 +58,22 @@ func accessHint(url, tail string) string {
 	return ""
 }
 
-// forbidPrompts keeps ssh from trying empty passwords, unless the account may have chosen its own command for ssh. Without a
+// setSSHBatchMode keeps ssh from trying empty passwords, unless the account may have chosen its own command for ssh. Without a
 // terminal, that command cannot wait for an answer either.
-func (g *git) forbidPrompts(ctx context.Context, dir string) {
+func (g *gitRunner) setSSHBatchMode(ctx context.Context, dir string) {
 	chosen, _ := g.output(ctx, dir, "config", "--get-regexp", `^(core\.sshcommand$|includeif\.)`) // it fails if nothing matches
 	if chosen == "" && envValue(g.env, "GIT_SSH_COMMAND") == "" && envValue(g.env, "GIT_SSH") == "" {
 		g.env = append(g.env, "GIT_SSH_COMMAND=ssh -oBatchMode=yes")
 	}
 }
 
-// findCheckout returns the path of a workspace's checkout of a repository, or "".
-func (m *Manager) findCheckout(url string) string {
+// findAnyCheckoutOf returns the path of a workspace's checkout of a repository, or "".
+func (m *Manager) findAnyCheckoutOf(url string) string {
 	all, _ := m.List() // without the list, git downloads everything
 	for _, w := range all {
 		for _, p := range w.Repos {
 			at := filepath.Join(w.Path, p.Dir)
-			if withoutUser(p.URL) == url && !w.Removing && exists(filepath.Join(at, ".git")) {
+			if stripURLUser(p.URL) == url && !w.Removing && exists(filepath.Join(at, ".git")) {
 				return at
 			}
 		}
@@ -81,9 +81,9 @@ func (m *Manager) findCheckout(url string) string {
 	return ""
 }
 
-// addHostKeys adds the person's keys for a repository's server to the account's known_hosts, and reports whether it has done
+// addToKnownHosts adds the person's keys for a repository's server to the account's known_hosts, and reports whether it has done
 // so. It adds nothing if the machine knows any key of that server.
-func (g *git) addHostKeys(ctx context.Context, url string) bool {
+func (g *gitRunner) addToKnownHosts(ctx context.Context, url string) bool {
 	var host, lines string
 	for _, k := range g.hostKeys {
 		if k.URL == url {
@@ -108,11 +108,11 @@ func (g *git) addHostKeys(ctx context.Context, url string) bool {
 		return false
 	}
 
-	g.notef("copied the host key of %s from your known_hosts file to the machine", host)
+	g.addNotef("copied the host key of %s from your known_hosts file to the machine", host)
 	return true
 }
 
-func (g *git) mayKnowHost(ctx context.Context, file, host string) bool {
+func (g *gitRunner) mayKnowHost(ctx context.Context, file, host string) bool {
 	if !exists(file) {
 		return false
 	}
@@ -120,14 +120,14 @@ func (g *git) mayKnowHost(ctx context.Context, file, host string) bool {
 	return said != "" // a key, or the reason why ssh-keygen cannot tell
 }
 
-// addSubmodules clones the submodules of the checkout in dir, which will move to `at`. A failure is only a warning, because
+// initSubmodules clones the submodules of the checkout in dir, which will move to `at`. A failure is only a warning, because
 // many repositories have submodules that not everybody can read or needs.
-func (g *git) addSubmodules(ctx context.Context, url, dir, at string) {
+func (g *gitRunner) initSubmodules(ctx context.Context, url, dir, at string) {
 	if !exists(filepath.Join(dir, ".gitmodules")) {
 		return
 	}
 	if _, err := g.output(ctx, dir, "submodule", "--quiet", "update", "--init", "--recursive"); err != nil {
-		g.notef("warning: submodules of %s are missing: %v\nto try again, run: fleet exec -t -A MACHINE -- %s", url, err,
+		g.addNotef("warning: submodules of %s are missing: %v\nto try again, run: fleet exec -t -A MACHINE -- %s", url, err,
 			printable.Shell("git", "-C", at, "submodule", "update", "--init", "--recursive"))
 	}
 }

@@ -38,7 +38,7 @@ func TestHostKeyIsAddedOnlyForUnknownServer(t *testing.T) {
 		"certificate authority": {"@cert-authority *.example " + hostKeyOf(2), offered.URL, path, false},
 		"no ssh-keygen":         {"other.example " + hostKeyOf(2), offered.URL, t.TempDir(), false},
 	} {
-		g := &git{manager: new(Manager), env: []string{"PATH=" + c.path}, hostKeys: []wire.RepoHostKey{offered}, readTimeout: gitReadTimeout}
+		g := &gitRunner{manager: new(Manager), env: []string{"PATH=" + c.path}, hostKeys: []wire.RepoHostKey{offered}, readTimeout: gitReadTimeout}
 		g.manager.Account.Home = t.TempDir()
 		file := filepath.Join(g.manager.Account.Home, ".ssh", "known_hosts")
 		if c.knownHosts != "" {
@@ -52,7 +52,7 @@ func TestHostKeyIsAddedOnlyForUnknownServer(t *testing.T) {
 			want += "\ngit.example " + offered.Key + "\n"
 		}
 
-		added := g.addHostKeys(t.Context(), c.url)
+		added := g.addToKnownHosts(t.Context(), c.url)
 		if got, _ := os.ReadFile(file); added != c.added || string(got) != want {
 			t.Errorf("%s: got %t, %q; want %t, %q", name, added, got, c.added, want)
 		}

@@ -39,8 +39,8 @@ func (m *Manager) keptRecordPath(keptName string) string {
 	return filepath.Join(m.Dir, recordsDir, keptName+keptExtension)
 }
 
-// keptName returns the name under which a workspace is kept. A later workspace with the same name gets another one.
-func (m *Manager) keptName(r *record) string {
+// chooseKeptName returns the name under which a workspace is kept. A later workspace with the same name gets another one.
+func (m *Manager) chooseKeptName(r *record) string {
 	for n := max(0, r.CreatedAt.Unix()); ; n++ {
 		name := r.Name + "@" + strconv.FormatInt(n, 36)
 		if _, err := os.Lstat(m.keptRecordPath(name)); err != nil {
@@ -66,7 +66,7 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 
 	var in treeContents
 	in.scan(ctx, to, true)
-	for _, dir := range append(in.checkouts, in.gitDirs...) {
+	for _, dir := range append(in.checkouts, in.bareGitDirs...) {
 		paths, _ := g.linkedWorktrees(ctx, dir)
 		for _, path := range paths {
 			if rest, isInside := strings.CutPrefix(path, from+"/"); isInside {
@@ -79,20 +79,20 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 	return nil
 }
 
-// retireRecord ends a removal. It returns nil if the directory has not been moved aside.
-func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace, error) {
+// deleteOrKeepRecord ends a removal. It returns nil if the directory has not been moved aside.
+func (m *Manager) deleteOrKeepRecord(r *record, keptName string) (*wire.KeptWorkspace, error) {
 	if !exists(keptPath(r, keptName)) {
 		return nil, durable.Remove(m.recordPath(r.Name))
 	}
 
-	m.markUsed(r.Name)
+	m.touchLastUsed(r.Name)
 	if err := durable.Rename(m.recordPath(r.Name), m.keptRecordPath(keptName)); err != nil {
 		return nil, err
 	}
 
 	kept, err := m.loadKept(keptName)
 	if err == nil {
-		shortenRetention(kept)
+		shortenExpiryIfDiskLow(kept)
 	}
 
 	return kept, err
@@ -121,7 +121,7 @@ func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 func (m *Manager) ListKept() []wire.KeptWorkspace {
 	all := m.keptRecords()
 	for i := range all {
-		shortenRetention(&all[i])
+		shortenExpiryIfDiskLow(&all[i])
 	}
 	return slices.DeleteFunc(all, func(k wire.KeptWorkspace) bool { return !exists(k.Path) })
 }
@@ -152,8 +152,8 @@ func (m *Manager) DeleteKept(keptName string) error {
 	return durable.Remove(m.keptRecordPath(keptName))
 }
 
-// SweepKept deletes kept directories when they are due, until the context ends.
-func (m *Manager) SweepKept(ctx context.Context) {
+// SweepKeptLoop deletes kept directories when they are due, until the context ends.
+func (m *Manager) SweepKeptLoop(ctx context.Context) {
 	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
 	for {
@@ -170,8 +170,8 @@ func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path
 	for _, kept := range m.keptRecords() {
 		age := retention - kept.Until.Sub(now)
 		isDue := age >= retention
-		if !isDue && age >= diskOf(kept.Path).retention() {
-			isDue = m.measure(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= minSizeToFree
+		if !isDue && age >= diskOf(kept.Path).keptRetention() {
+			isDue = m.measureUsage(ctx, wire.Workspace{Name: kept.Name, Path: kept.Path}).SizeBytes >= minSizeToFree
 		}
 		if isDue && ctx.Err() == nil && m.DeleteKept(kept.Name) != nil {
 			m.Log.Warn("cannot delete the files of a removed workspace", "workspace", kept.Name) // the error has paths (R39)
@@ -187,8 +187,8 @@ func diskOf(path string) diskSpace {
 	return diskSpace{free: uint64(d.FreeBytes), total: uint64(d.TotalBytes)}
 }
 
-// retention returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
-func (d diskSpace) retention() time.Duration {
+// keptRetention returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.
+func (d diskSpace) keptRetention() time.Duration {
 	switch {
 	case d.free < min(floor.DiskBlock, d.total/10):
 		return fullDiskRetention
@@ -198,7 +198,7 @@ func (d diskSpace) retention() time.Duration {
 	return retention
 }
 
-// shortenRetention moves Until forward if the disk is low already.
-func shortenRetention(kept *wire.KeptWorkspace) {
-	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).retention() - retention)
+// shortenExpiryIfDiskLow moves Until forward if the disk is low already.
+func shortenExpiryIfDiskLow(kept *wire.KeptWorkspace) {
+	kept.Until.Time = kept.Until.Add(diskOf(kept.Path).keptRetention() - retention)
 }

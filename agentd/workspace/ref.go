@@ -18,9 +18,9 @@ const (
 	fullCommitDigits = 40
 )
 
-// switchTo checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another ref. Any other
+// checkOutOrCreateRef checks out what p.Branch names in the new clone at dir: a branch, or else a tag, a commit or another ref. Any other
 // name becomes a new branch. A note describes every result but an existing branch.
-func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) error {
+func (g *gitRunner) checkOutOrCreateRef(ctx context.Context, p wire.WorkspaceRepo, dir string) error {
 	if p.Branch == "" {
 		return nil
 	}
@@ -30,12 +30,12 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	current = strings.TrimPrefix(current, "refs/heads/")
 	isBranch := name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != ""
 
-	isOnlyName := !slices.ContainsFunc(g.record.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
-	if g.record.Base != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
+	isOnlyName := !slices.ContainsFunc(g.workspace.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
+	if g.workspace.BaseRef != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
 		return g.createBranch(ctx, p, dir, current)
 	}
 
-	commit, err := g.resolve(ctx, dir, p.Branch)
+	commit, err := g.resolveOrFetchCommit(ctx, dir, p.Branch)
 	switch {
 	case err != nil:
 	case name == current:
@@ -44,14 +44,14 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	case isBranch:
 		_, err = g.output(ctx, dir, "checkout", "--quiet", "-b", name, "--track", remoteBranches+name)
 	default:
-		g.notef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, minCommitDigits, commit)
+		g.addNotef("%s: checked out %s (%.*s), without a branch", p.URL, p.Branch, minCommitDigits, commit)
 		_, err = g.output(ctx, dir, "checkout", "--quiet", "--detach", commit)
 	}
-	if err != nil || g.record.Base == "" {
+	if err != nil || g.workspace.BaseRef == "" {
 		return err
 	}
 
-	g.notef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.record.Base)
+	g.addNotef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.workspace.BaseRef)
 	if p.Dir == "" { // further repositories need the base only for a new branch
 		_, err = g.resolveBase(ctx, dir)
 	}
@@ -61,15 +61,15 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 
 // createBranch starts a branch at the workspace's base, or at the branch `current`. The new branch tracks nothing, so that git
 // push cannot change the base.
-func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, current string) error {
+func (g *gitRunner) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, current string) error {
 	args := []string{"checkout", "--quiet", "--no-track", "-b", strings.TrimPrefix(p.Branch, "refs/heads/")}
 	from := current
-	if g.record.Base != "" {
+	if g.workspace.BaseRef != "" {
 		commit, err := g.resolveBase(ctx, dir)
 		if err != nil {
 			return err
 		}
-		from = g.record.Base
+		from = g.workspace.BaseRef
 		args = append(args, commit)
 	}
 
@@ -78,24 +78,24 @@ func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, curre
 	}
 
 	if commit := g.commitOf(ctx, dir, "HEAD"); commit != "" {
-		g.notef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, minCommitDigits, commit)
+		g.addNotef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, minCommitDigits, commit)
 	} else {
-		g.notef("%s: created the branch %s without a commit, because the default branch has none", p.URL, p.Branch)
+		g.addNotef("%s: created the branch %s without a commit, because the default branch has none", p.URL, p.Branch)
 	}
 
 	return nil
 }
 
-func (g *git) resolveBase(ctx context.Context, dir string) (string, error) {
-	commit, err := g.resolve(ctx, dir, g.record.Base)
+func (g *gitRunner) resolveBase(ctx context.Context, dir string) (string, error) {
+	commit, err := g.resolveOrFetchCommit(ctx, dir, g.workspace.BaseRef)
 	if err == nil && commit == "" {
-		err = fmt.Errorf("the base %s is not a branch, tag or commit in that repository", g.record.Base)
+		err = fmt.Errorf("the base %s is not a branch, tag or commit in that repository", g.workspace.BaseRef)
 	}
 	return commit, err
 }
 
-// resolve returns the commit that a name stands for. It returns "" if there is none, and the name is fit for a new branch.
-func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
+// resolveOrFetchCommit returns the commit that a name stands for. It returns "" if there is none, and the name is fit for a new branch.
+func (g *gitRunner) resolveOrFetchCommit(ctx context.Context, dir, name string) (string, error) {
 	isHex := strings.Trim(name, "0123456789abcdefABCDEF") == ""
 	candidates := []string{remoteBranches + strings.TrimPrefix(name, "refs/heads/"), "refs/tags/" + name}
 	if strings.Contains(name, "/") || (isHex && len(name) >= minCommitDigits) {
@@ -126,7 +126,7 @@ func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
 }
 
 // commitOf returns the commit of a ref in the clone, or "".
-func (g *git) commitOf(ctx context.Context, dir, ref string) string {
+func (g *gitRunner) commitOf(ctx context.Context, dir, ref string) string {
 	commit, _ := g.output(ctx, dir, "rev-parse", "--verify", "--quiet", ref+"^{commit}")
 	return commit
 }

@@ -131,7 +131,7 @@ func TestFirstLineChoosesTheInterpreter(t *testing.T) {
 		"missing":     {"#!/no/python\n", "", wire.CodeToolMissing},
 	} {
 		w.create(wire.WorkspaceRequest{Name: name, Prepare: c.script, Cleanup: c.script, Shell: c.shell})
-		_, cleanErr := w.Clean(t.Context(), name, nil, func() (int, error) { return 0, nil })
+		_, cleanErr := w.RunCleanupScript(t.Context(), name, nil, func() (int, error) { return 0, nil })
 		if err := w.enter(name); code(err) != c.code || code(cleanErr) != c.code {
 			t.Errorf("%s: %v, %v", name, err, cleanErr)
 		}

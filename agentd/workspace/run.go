@@ -72,9 +72,9 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 		cmd.Stdout, cmd.Stderr = headTailWriter{&head, &said}, &said
 		err = oom.RunUnprotected(cmd)
 	case c.liveOutput != nil:
-		err = runScript(cmd, io.MultiWriter(&said, c.liveOutput))
+		err = runWithCombinedOutput(cmd, io.MultiWriter(&said, c.liveOutput))
 	default:
-		err = runScript(cmd, &said)
+		err = runWithCombinedOutput(cmd, &said)
 	}
 
 	switch {
@@ -89,9 +89,9 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	return head.String(), said.String(), err
 }
 
-// runScript runs cmd and copies its output, through one pipe that keeps it in order. A background process that keeps
+// runWithCombinedOutput runs cmd and copies its output, through one pipe that keeps it in order. A background process that keeps
 // the pipe can go on writing, and its output is discarded.
-func runScript(cmd *exec.Cmd, output io.Writer) error {
+func runWithCombinedOutput(cmd *exec.Cmd, output io.Writer) error {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return err
@@ -171,9 +171,9 @@ func (b headTailWriter) Write(p []byte) (int, error) {
 
 type outputKey struct{}
 
-// WithOutput returns a context that makes workspace scripts copy their output to w. Nothing is written to w
+// WithScriptOutput returns a context that makes workspace scripts copy their output to w. Nothing is written to w
 // after the Manager method that received the context has returned.
-func WithOutput(ctx context.Context, w io.Writer) context.Context {
+func WithScriptOutput(ctx context.Context, w io.Writer) context.Context {
 	return context.WithValue(ctx, outputKey{}, w)
 }
 
@@ -181,7 +181,7 @@ func WithOutput(ctx context.Context, w io.Writer) context.Context {
 func (m *Manager) runWorkspaceScript(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
 	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
 	if err != nil {
-		if dir, unusable := installation.PrepareFallback(agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}); unusable == nil {
+		if dir, unusable := installation.PrepareFallbackRuntimeDir(agentpath.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.RuntimeDir}); unusable == nil {
 			file, err = writeScript(dir, what, text)
 		}
 	}
@@ -197,17 +197,17 @@ func (m *Manager) runWorkspaceScript(ctx context.Context, r *record, what, text 
 
 	live, _ := ctx.Value(outputKey{}).(io.Writer)
 	_, tail, err = run(ctx, command{liveOutput: live, argv: argv, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
-		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
+		timeout: time.Duration(r.ScriptTimeoutS * float64(time.Second))})
 	return tail, err
 }
 
 // scriptCommand returns the command that runs a script, which is stored in `file`.
 func (r *record) scriptCommand(what, text, file string) ([]string, error) {
-	if !r.ByFirstLine || !strings.HasPrefix(text, "#!") {
-		if err := checkExecutable(r.Shell); err != nil {
+	if !r.InterpreterByFirstLine || !strings.HasPrefix(text, "#!") {
+		if err := checkExecutable(r.ScriptShell); err != nil {
 			return nil, wire.NewRefusal(wire.CodeToolMissing, "cannot run the workspace's shell: %v", err)
 		}
-		return []string{r.Shell, file}, nil
+		return []string{r.ScriptShell, file}, nil
 	}
 
 	program, argv, err := shim.ScriptCommand([]byte(text), file, []string{"the " + what + " script"}, r.Path)
@@ -222,8 +222,8 @@ func (r *record) scriptCommand(what, text, file string) ([]string, error) {
 // notFoundStatus is the exit status of a shell that has not found a program.
 const notFoundStatus = 127
 
-// scriptFailure returns the error for a script that has run and failed.
-func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
+// scriptFailedError returns the error for a script that has run and failed.
+func scriptFailedError(what, workspace string, err error, tail string) *wire.Refusal {
 	failure := wire.NewRefusal(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, formatTail(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
 		return failure.WithHint(
@@ -258,7 +258,7 @@ func writeScript(dir, what, text string) (string, error) {
 // environ returns the environment for scripts and git: the usual session variables, the variables in env, and
 // the workspace's variables.
 func (m *Manager) environ(ctx context.Context, r *record, env map[string]string) []string {
-	out := login.Environ(ctx, m.Account.Environ(m.Getenv))
+	out := login.MergeEnviron(ctx, m.Account.SessionEnviron(m.Getenv))
 	for k, v := range env {
 		out = append(out, k+"="+v)
 	}
@@ -305,17 +305,17 @@ func checkExecutable(path string) error {
 	return nil
 }
 
-// SessionDir returns the directory in which a session of the workspace starts. A relative dir is resolved against
+// SessionWorkDir returns the directory in which a session of the workspace starts. A relative dir is resolved against
 // the workspace's directory.
-func SessionDir(w *wire.Workspace, dir string) string {
+func SessionWorkDir(w *wire.Workspace, dir string) string {
 	if filepath.IsAbs(dir) {
 		return dir
 	}
 	return filepath.Join(w.Path, dir)
 }
 
-// Variables returns a copy of env, plus the variables that describe the workspace.
-func Variables(w *wire.Workspace, env map[string]string) map[string]string {
+// EnvWithWorkspaceVars returns a copy of env, plus the variables that describe the workspace.
+func EnvWithWorkspaceVars(w *wire.Workspace, env map[string]string) map[string]string {
 	out := maps.Clone(env)
 	if out == nil {
 		out = map[string]string{}

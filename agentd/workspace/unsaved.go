@@ -35,8 +35,8 @@ const (
 	fetchedFile = "fleet-fetched"
 )
 
-// Unsaved lists the work that exists only in the workspace.
-func (m *Manager) Unsaved(ctx context.Context, name string) (*wire.WorkspaceUnsaved, error) {
+// ListUnsavedWork lists the work that exists only in the workspace.
+func (m *Manager) ListUnsavedWork(ctx context.Context, name string) (*wire.WorkspaceUnsaved, error) {
 	r, err := m.load(name)
 	if err != nil {
 		return nil, err
@@ -66,10 +66,10 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 		}
 	}
 
-	add(wire.UnsavedCheckout{Path: r.Path, Files: in.otherFileCount}, in.err)
+	add(wire.UnsavedCheckout{Path: r.Path, Files: in.nonGitFileCount}, in.err)
 	g, noGit := m.newGit(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
 	counted := map[string]bool{}
-	for i, dir := range append(in.checkouts, in.gitDirs...) {
+	for i, dir := range append(in.checkouts, in.bareGitDirs...) {
 		found := wire.UnsavedCheckout{Path: dir}
 		err := noGit
 		if err == nil && i < len(in.checkouts) {
@@ -79,7 +79,7 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 			g.env = append(g.env, "GIT_WORK_TREE=.")
 		}
 		if err == nil {
-			err = g.countCommits(ctx, &found, counted)
+			err = g.countUnpushedAndStashes(ctx, &found, counted)
 		}
 
 		add(found, err)
@@ -90,10 +90,10 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 
 // treeContents describes a directory tree.
 type treeContents struct {
-	checkouts      []string
-	gitDirs        []string // bare repositories and those of submodules, which can outlast their checkouts
-	otherFileCount int      // outside all of these
-	err            error    // the first reason why the description is incomplete
+	checkouts       []string
+	bareGitDirs     []string // bare repositories and those of submodules, which can outlast their checkouts
+	nonGitFileCount int      // outside all of these
+	err             error    // the first reason why the description is incomplete
 }
 
 // scan adds the tree at dir. It follows no symbolic link below dir. inGit says that git answers for the files there.
@@ -118,7 +118,7 @@ func (c *treeContents) scan(ctx context.Context, dir string, inGit bool) {
 		inGit = true
 	case has("HEAD") && has("objects") && has("refs"):
 		if filepath.Base(dir) != ".git" {
-			c.gitDirs = append(c.gitDirs, dir)
+			c.bareGitDirs = append(c.bareGitDirs, dir)
 		}
 		inGit = true
 	}
@@ -127,13 +127,13 @@ func (c *treeContents) scan(ctx context.Context, dir string, inGit bool) {
 		if e.IsDir() {
 			c.scan(ctx, filepath.Join(dir, e.Name()), inGit)
 		} else if !inGit {
-			c.otherFileCount++
+			c.nonGitFileCount++
 		}
 	}
 }
 
 // countChanges returns the number of changed and untracked files in a checkout.
-func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
+func (g *gitRunner) countChanges(ctx context.Context, dir string) (int, error) {
 	status, err := g.output(ctx, dir, "status", "--porcelain", "--untracked-files=normal", "--ignore-submodules=dirty")
 	if err != nil {
 		return 0, err
@@ -152,7 +152,7 @@ func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
 }
 
 // hasHiddenChange reports whether an entry of the index has a change that git status does not show.
-func (g *git) hasHiddenChange(ctx context.Context, dir, name, about string) bool {
+func (g *gitRunner) hasHiddenChange(ctx context.Context, dir, name, about string) bool {
 	at := filepath.Join(dir, name)
 	if isSubmodule := strings.Contains(about, " 160000 "); isSubmodule {
 		entries, _ := os.ReadDir(at) // scan reports an unreadable directory
@@ -166,9 +166,9 @@ func (g *git) hasHiddenChange(ctx context.Context, dir, name, about string) bool
 	return err != nil || !strings.Contains(about, object)
 }
 
-// countCommits fills in the stashes and the unpushed commits. `counted` has the git directories that are done, because several
+// countUnpushedAndStashes fills in the stashes and the unpushed commits. `counted` has the git directories that are done, because several
 // directories can lead to one. A linked worktree has a git directory of its own, and shares most refs with the main one.
-func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, counted map[string]bool) error {
+func (g *gitRunner) countUnpushedAndStashes(ctx context.Context, found *wire.UnsavedCheckout, counted map[string]bool) error {
 	own, shared, err := g.gitDirs(ctx, found.Path)
 	if err != nil || counted[own] {
 		return err
@@ -180,10 +180,10 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	if own == shared {
 		refs = []string{"--exclude=refs/stash", "--exclude=refs/prefetch/*", "--all", "--not"}
 		found.Stashes, err = g.countStashes(ctx, found.Path)
-		doubt = cmp.Or(doubt, err, g.checkWorktreesInside(ctx, found.Path))
+		doubt = cmp.Or(doubt, err, g.checkNoOutsideWorktrees(ctx, found.Path))
 	}
 
-	revisions := g.abandonedCommits(ctx, found.Path)
+	revisions := g.detachedHeadCommits(ctx, found.Path)
 	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxStdout) // without it, more commits count
 	for object := range strings.FieldsSeq(string(fetched)) {
 		revisions = append(revisions, "^"+object)
@@ -200,7 +200,7 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	return cmp.Or(doubt, err)
 }
 
-func (g *git) countStashes(ctx context.Context, dir string) (int, error) {
+func (g *gitRunner) countStashes(ctx context.Context, dir string) (int, error) {
 	if g.commitOf(ctx, dir, "refs/stash") == "" {
 		return 0, nil
 	}
@@ -208,8 +208,8 @@ func (g *git) countStashes(ctx context.Context, dir string) (int, error) {
 	return max(1, countLines(log)), err // the log can have expired
 }
 
-// abandonedCommits returns the commits that HEAD has left while it was detached.
-func (g *git) abandonedCommits(ctx context.Context, dir string) (commits []string) {
+// detachedHeadCommits returns the commits that HEAD has left while it was detached.
+func (g *gitRunner) detachedHeadCommits(ctx context.Context, dir string) (commits []string) {
 	log, _ := g.output(ctx, dir, "log", "--walk-reflogs", "--format=%gs", "HEAD", "--") // it fails before the first commit
 	for line := range strings.Lines(log) {
 		rest, isMove := strings.CutPrefix(line, "checkout: moving from ")
@@ -231,10 +231,10 @@ func checkNoRebaseOrMerge(gitDir string) error {
 	return nil
 }
 
-func (g *git) checkWorktreesInside(ctx context.Context, dir string) error {
+func (g *gitRunner) checkNoOutsideWorktrees(ctx context.Context, dir string) error {
 	paths, err := g.linkedWorktrees(ctx, dir)
 	for _, path := range paths {
-		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.record.Path)+"/") {
+		if exists(path) && !strings.HasPrefix(realPath(path), realPath(g.workspace.Path)+"/") {
 			return fmt.Errorf("the worktree %s depends on this repository", path)
 		}
 	}
@@ -242,7 +242,7 @@ func (g *git) checkWorktreesInside(ctx context.Context, dir string) error {
 }
 
 // linkedWorktrees returns the paths that a repository has recorded for its further worktrees.
-func (g *git) linkedWorktrees(ctx context.Context, dir string) (paths []string, err error) {
+func (g *gitRunner) linkedWorktrees(ctx context.Context, dir string) (paths []string, err error) {
 	list, err := g.output(ctx, dir, "worktree", "list", "--porcelain")
 	for _, line := range strings.Split(list, "\n")[1:] {
 		if path, isPath := strings.CutPrefix(line, "worktree "); isPath {
@@ -253,7 +253,7 @@ func (g *git) linkedWorktrees(ctx context.Context, dir string) (paths []string, 
 }
 
 // gitDirs returns the git directory of dir, and the one that all worktrees of its repository share.
-func (g *git) gitDirs(ctx context.Context, dir string) (own, shared string, err error) {
+func (g *gitRunner) gitDirs(ctx context.Context, dir string) (own, shared string, err error) {
 	both, err := g.output(ctx, dir, "rev-parse", "--absolute-git-dir", "--git-common-dir")
 	if err != nil {
 		return "", "", err
@@ -265,11 +265,11 @@ func (g *git) gitDirs(ctx context.Context, dir string) (own, shared string, err 
 	return realPath(own), realPath(shared), nil
 }
 
-// recordFetched writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as unpushed.
-func (g *git) recordFetched(ctx context.Context, root string) {
+// recordClonedHeadAndTags writes the fetchedFile of a new clone and its submodules. After a failure, more commits count as unpushed.
+func (g *gitRunner) recordClonedHeadAndTags(ctx context.Context, root string) {
 	var in treeContents
 	in.scan(ctx, filepath.Join(root, ".git", "modules"), true)
-	for _, gitDir := range append(in.gitDirs, filepath.Join(root, ".git")) {
+	for _, gitDir := range append(in.bareGitDirs, filepath.Join(root, ".git")) {
 		if objects, err := g.output(ctx, gitDir, "rev-parse", "HEAD", "--tags"); err == nil {
 			os.WriteFile(filepath.Join(gitDir, fetchedFile), []byte(objects+"\n"), 0o600)
 		}

@@ -20,24 +20,24 @@ const (
 	maxHardLinks = 200_000
 )
 
-// markUsed stores the workspace's last-use time as the modification time of its record file. Unlike a new
+// touchLastUsed stores the workspace's last-use time as the modification time of its record file. Unlike a new
 // field, this needs no free disk space and leaves the record's format unchanged for older agents.
-func (m *Manager) markUsed(name string) {
+func (m *Manager) touchLastUsed(name string) {
 	if err := os.Chtimes(m.recordPath(name), time.Time{}, time.Now()); err != nil {
 		m.Log.Debug("cannot record the use of a workspace", "workspace", name, "error", err)
 	}
 }
 
-// Measure fills in each workspace's Usage field. The caller must have set the Sessions fields. Each workspace
+// FillUsage fills in each workspace's Usage field. The caller must have set the Sessions fields. Each workspace
 // but the last gets at most half of the remaining time, so that a very large one cannot starve the others.
-func (m *Manager) Measure(ctx context.Context, list []wire.Workspace, kept []wire.KeptWorkspace) {
+func (m *Manager) FillUsage(ctx context.Context, list []wire.Workspace, kept []wire.KeptWorkspace) {
 	end := time.Now().Add(measureTimeout)
 	left := len(list) + len(kept)
 	next := func(w wire.Workspace) *wire.WorkspaceUsage {
 		timeoutCtx, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, left)))
 		defer cancel()
 		left--
-		return m.measure(timeoutCtx, w)
+		return m.measureUsage(timeoutCtx, w)
 	}
 
 	for i := range list {
@@ -49,9 +49,9 @@ func (m *Manager) Measure(ctx context.Context, list []wire.Workspace, kept []wir
 	}
 }
 
-// measure computes the disk usage as `du -x` does: it follows no symbolic link inside the workspace and stays
+// measureUsage computes the disk usage as `du -x` does: it follows no symbolic link inside the workspace and stays
 // on one file system.
-func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.WorkspaceUsage {
+func (m *Manager) measureUsage(ctx context.Context, w wire.Workspace) *wire.WorkspaceUsage {
 	var u wire.WorkspaceUsage
 	used := w.CreatedAt.Time
 	if st, err := os.Stat(m.recordPath(w.Name)); err == nil {

@@ -81,28 +81,28 @@ type workspaceLock struct {
 
 // record is the stored description of a workspace.
 type record struct {
-	Name      string               `json:"name"`
-	Path      string               `json:"path"`
-	Repos     []wire.WorkspaceRepo `json:"repos"`
-	Binds     []string             `json:"binds"`
-	Prepare   string               `json:"prepare"`
-	Cleanup   string               `json:"cleanup"`
-	Shell     string               `json:"shell"`
-	TimeoutS  float64              `json:"timeout_s"`
-	CreatedAt wire.Time            `json:"created_at"`
-	// Cleaned is true if the workspace is being removed and its cleanup script has already run.
-	Cleaned bool `json:"cleaned"`
-	// Base is where new branches start.
-	Base string `json:"base,omitempty"`
-	// ByFirstLine is true if a script's #! line comes before Shell. Scripts that older agents have stored keep their shell.
-	ByFirstLine bool `json:"by_first_line,omitempty"`
+	Name           string               `json:"name"`
+	Path           string               `json:"path"`
+	Repos          []wire.WorkspaceRepo `json:"repos"`
+	BindDirs       []string             `json:"binds"`
+	PrepareScript  string               `json:"prepare"`
+	CleanupScript  string               `json:"cleanup"`
+	ScriptShell    string               `json:"shell"`
+	ScriptTimeoutS float64              `json:"timeout_s"`
+	CreatedAt      wire.Time            `json:"created_at"`
+	// CleanedForRemoval is true if the workspace is being removed and its cleanup script has already run.
+	CleanedForRemoval bool `json:"cleaned"`
+	// BaseRef is where new branches start.
+	BaseRef string `json:"base,omitempty"`
+	// InterpreterByFirstLine is true if a script's #! line comes before ScriptShell. Scripts that older agents have stored keep their shell.
+	InterpreterByFirstLine bool `json:"by_first_line,omitempty"`
 }
 
 func notFoundError(name string) *wire.Refusal {
 	return wire.NewRefusal(wire.CodeWorkspaceMissing, "no workspace named %q", name)
 }
 
-func (m *Manager) lockFor(name string) *workspaceLock {
+func (m *Manager) retainLockEntry(name string) *workspaceLock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -120,7 +120,7 @@ func (m *Manager) lockFor(name string) *workspaceLock {
 	return h
 }
 
-func (m *Manager) releaseLock(name string, h *workspaceLock) {
+func (m *Manager) releaseLockEntry(name string, h *workspaceLock) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if h.refCount--; h.refCount == 0 {
@@ -128,9 +128,9 @@ func (m *Manager) releaseLock(name string, h *workspaceLock) {
 	}
 }
 
-// BusyCount returns the number of workspaces that are being created, prepared or removed. This work is
+// LockedCount returns the number of workspaces that are being created, prepared or removed. This work is
 // aborted if agentd exits.
-func (m *Manager) BusyCount() int {
+func (m *Manager) LockedCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.locks)
@@ -195,26 +195,26 @@ func (r *record) sameLayout(there *record) bool {
 	was := *there
 	was.CreatedAt, was.Repos = r.CreatedAt, slices.Clone(there.Repos)
 	was.copyScriptsFrom(r)
-	if r.Base == "" {
-		was.Base = ""
+	if r.BaseRef == "" {
+		was.BaseRef = ""
 	}
 	for i := range was.Repos {
-		was.Repos[i].URL = withoutUser(was.Repos[i].URL)
+		was.Repos[i].URL = stripURLUser(was.Repos[i].URL)
 	}
 	return reflect.DeepEqual(r, &was)
 }
 
 func (r *record) copyScriptsFrom(from *record) {
-	r.Prepare = from.Prepare
-	r.Cleanup = from.Cleanup
-	r.Shell = from.Shell
-	r.ByFirstLine = from.ByFirstLine
-	r.TimeoutS = from.TimeoutS
+	r.PrepareScript = from.PrepareScript
+	r.CleanupScript = from.CleanupScript
+	r.ScriptShell = from.ScriptShell
+	r.InterpreterByFirstLine = from.InterpreterByFirstLine
+	r.ScriptTimeoutS = from.ScriptTimeoutS
 }
 
 func (r *record) describe() *wire.Workspace {
-	return &wire.Workspace{Schema: wire.SchemaWorkspace, Name: r.Name, Path: r.Path, Repos: r.Repos, Binds: r.Binds, Shell: r.Shell,
-		HasPrepare: r.Prepare != "", HasCleanup: r.Cleanup != "", CreatedAt: r.CreatedAt, Removing: r.Cleaned}
+	return &wire.Workspace{Schema: wire.SchemaWorkspace, Name: r.Name, Path: r.Path, Repos: r.Repos, Binds: r.BindDirs, Shell: r.ScriptShell,
+		HasPrepare: r.PrepareScript != "", HasCleanup: r.CleanupScript != "", CreatedAt: r.CreatedAt, Removing: r.CleanedForRemoval}
 }
 
 // Get describes one workspace. If there is none, the error is a wire.Refusal with the code
@@ -277,8 +277,8 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 		return nil, err
 	}
 
-	h := m.lockFor(r.Name)
-	defer m.releaseLock(r.Name, h)
+	h := m.retainLockEntry(r.Name)
+	defer m.releaseLockEntry(r.Name, h)
 
 	h.Lock()
 	defer h.Unlock()
@@ -286,7 +286,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	there, err := m.load(r.Name)
 	var gone *wire.Refusal
 	switch {
-	case err == nil && there.Cleaned:
+	case err == nil && there.CleanedForRemoval:
 		return nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", r.Name).
 			WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
@@ -295,7 +295,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 		return nil, err
 	}
 
-	if err := m.createFiles(r); err != nil {
+	if err := m.createDirAndRecord(r); err != nil {
 		return nil, err
 	}
 
@@ -332,9 +332,9 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 	return updated, nil
 }
 
-// createFiles creates the workspace's directory and record. It refuses an existing directory,
+// createDirAndRecord creates the workspace's directory and record. It refuses an existing directory,
 // because Remove would delete it with the workspace.
-func (m *Manager) createFiles(r *record) error {
+func (m *Manager) createDirAndRecord(r *record) error {
 	m.createMu.Lock()
 	defer m.createMu.Unlock()
 
@@ -427,17 +427,17 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	}
 
 	r := &record{
-		Name:        req.Name,
-		Path:        filepath.Join(root, req.Name),
-		Repos:       slices.Clone(req.Repos),
-		Binds:       []string{},
-		Prepare:     req.Prepare,
-		Cleanup:     req.Cleanup,
-		Shell:       shell,
-		ByFirstLine: req.Shell == "",
-		Base:        req.Base,
-		TimeoutS:    req.TimeoutS,
-		CreatedAt:   wire.Time{Time: time.Now().UTC()},
+		Name:                   req.Name,
+		Path:                   filepath.Join(root, req.Name),
+		Repos:                  slices.Clone(req.Repos),
+		BindDirs:               []string{},
+		PrepareScript:          req.Prepare,
+		CleanupScript:          req.Cleanup,
+		ScriptShell:            shell,
+		InterpreterByFirstLine: req.Shell == "",
+		BaseRef:                req.Base,
+		ScriptTimeoutS:         req.TimeoutS,
+		CreatedAt:              wire.Time{Time: time.Now().UTC()},
 	}
 
 	switch {
@@ -453,8 +453,8 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 		return bad("a workspace can have at most %d repositories and %d bound directories", maxRepos, maxBinds)
 	}
 
-	if r.TimeoutS == 0 {
-		r.TimeoutS = defaultTimeout.Seconds()
+	if r.ScriptTimeoutS == 0 {
+		r.ScriptTimeoutS = defaultTimeout.Seconds()
 	}
 
 	for _, b := range req.Binds {
@@ -462,7 +462,7 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 		if !filepath.IsAbs(b) || strings.ContainsRune(b, 0) {
 			return bad("a bound directory must have an absolute path")
 		}
-		r.Binds = append(r.Binds, filepath.Clean(b))
+		r.BindDirs = append(r.BindDirs, filepath.Clean(b))
 	}
 
 	if r.Repos == nil {
@@ -472,7 +472,7 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	seen := map[string]bool{}
 	for i := range r.Repos {
 		p := &r.Repos[i]
-		if err := cmp.Or(checkRepo(*p), checkRepo(wire.WorkspaceRepo{URL: p.URL, Branch: r.Base})); err != nil {
+		if err := cmp.Or(validateRepoSpec(*p), validateRepoSpec(wire.WorkspaceRepo{URL: p.URL, Branch: r.BaseRef})); err != nil {
 			return nil, err
 		}
 
@@ -493,19 +493,19 @@ func (m *Manager) parseRequest(req wire.WorkspaceRequest) (*record, error) {
 	return r, nil
 }
 
-// Enter prepares the workspace for one session: it creates missing checkouts and runs the prepare script.
+// LockAndPrepare prepares the workspace for one session: it creates missing checkouts and runs the prepare script.
 // Until the caller calls leave(), no other session can start in the workspace, and the workspace cannot be
 // removed. The caller must call leave() as soon as the session exists. From then on, Remove refuses because a
 // session is running.
 //
-// Concurrent calls for one workspace run one at a time. Once it has the lock, Enter calls started(). If that
-// returns true, another request has already started the same session, and Enter skips the preparation.
-func (m *Manager) Enter(ctx context.Context, name string, env map[string]string, started func() bool) (_ *wire.Workspace, leave func(), err error) {
-	h := m.lockFor(name)
+// Concurrent calls for one workspace run one at a time. Once it has the lock, LockAndPrepare calls started(). If that
+// returns true, another request has already started the same session, and LockAndPrepare skips the preparation.
+func (m *Manager) LockAndPrepare(ctx context.Context, name string, env map[string]string, started func() bool) (_ *wire.Workspace, leave func(), err error) {
+	h := m.retainLockEntry(name)
 	h.Lock()
 	end := sync.OnceFunc(func() {
 		h.Unlock()
-		m.releaseLock(name, h)
+		m.releaseLockEntry(name, h)
 	})
 	defer func() {
 		if err != nil {
@@ -517,7 +517,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	if err != nil {
 		return nil, nil, err
 	}
-	if r.Cleaned {
+	if r.CleanedForRemoval {
 		return nil, nil, wire.NewRefusal(wire.CodeConflict, "workspace %s is being removed", name)
 	}
 
@@ -528,18 +528,18 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 		return r.describe(), end, nil
 	}
 
-	m.markUsed(name)
+	m.touchLastUsed(name)
 	if _, err := m.ensureCheckouts(ctx, r, env, nil); err != nil {
 		return nil, nil, err
 	}
 
-	if r.Prepare != "" {
-		tail, err := m.runWorkspaceScript(ctx, r, "prepare", r.Prepare, env)
+	if r.PrepareScript != "" {
+		tail, err := m.runWorkspaceScript(ctx, r, "prepare", r.PrepareScript, env)
 		if missing := new(wire.Refusal); errors.As(err, &missing) { // the script could not be started
 			return nil, nil, r.withRepairHint(missing)
 		}
 		if err != nil {
-			return nil, nil, r.withRepairHint(scriptFailure("prepare", name, err, tail))
+			return nil, nil, r.withRepairHint(scriptFailedError("prepare", name, err, tail))
 		}
 	}
 

@@ -84,12 +84,12 @@ func (w *testManager) create(req wire.WorkspaceRequest) *wire.Workspace {
 	return got
 }
 
-// notStarted is the argument of Enter for a session that no other request has started.
+// notStarted is the argument of LockAndPrepare for a session that no other request has started.
 func notStarted() bool { return false }
 
 func (w *testManager) enter(name string) error {
 	w.t.Helper()
-	_, leave, err := w.Enter(w.t.Context(), name, nil, notStarted)
+	_, leave, err := w.LockAndPrepare(w.t.Context(), name, nil, notStarted)
 	if err == nil {
 		leave()
 	}
@@ -224,7 +224,7 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 		Prepare: `echo "$FLEET_WORKSPACE|$FLEET_BRANCH|$FLEET_REPO|$SECRET|$(pwd)|$(umask)" >>ran; tr '\0' ' ' </proc/$$/cmdline >words`})
 
 	for range 2 {
-		_, leave, err := w.Enter(t.Context(), "task", map[string]string{"SECRET": "s3cret"}, notStarted)
+		_, leave, err := w.LockAndPrepare(t.Context(), "task", map[string]string{"SECRET": "s3cret"}, notStarted)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -288,7 +288,7 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 		}
 	}()
 
-	if _, _, err := w.Enter(ctx, "left", nil, notStarted); err == nil {
+	if _, _, err := w.LockAndPrepare(ctx, "left", nil, notStarted); err == nil {
 		t.Error("the session was started after its client had disconnected")
 	}
 }
@@ -464,7 +464,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	})
 
 	w.sh("cd workspaces/task && mkdir -p closed/deep && touch closed/deep/file && chmod 0 closed/deep && chmod 500 closed")
-	_, leave, err := w.Enter(t.Context(), "task", nil, notStarted)
+	_, leave, err := w.LockAndPrepare(t.Context(), "task", nil, notStarted)
 	if err != nil {
 		t.Fatal(err)
 	}

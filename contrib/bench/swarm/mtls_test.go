@@ -101,10 +101,10 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 	}
 
 	rows := await(t, client, n, func(m wire.Machine) bool {
-		return is(wire.KindMTLS)(m) && s.Machines[index[m.ID]].Certs.Current() != nil
+		return is(wire.KindMTLS)(m) && s.Machines[index[m.ID]].Certs.CurrentKey() != nil
 	})
 	for _, m := range s.Machines {
-		if h := m.Certs.Current(); h == nil || !time.Now().Before(h.Expires) {
+		if h := m.Certs.CurrentKey(); h == nil || !time.Now().Before(h.Expires) {
 			t.Errorf("%s has credential %+v and no valid certificate", m.ID, rows[m.ID].Credential)
 		}
 	}

@@ -32,7 +32,7 @@ type orderState struct {
 	audienceKey orderformat.AudienceKey
 
 	mu       sync.Mutex
-	outcomes map[string]order.Outcome // by session
+	outcomes map[string]order.SessionStatus // by session
 }
 
 // AudienceKey returns the address at which the machine accepts orders. It is empty without Options.Orders.
@@ -42,8 +42,8 @@ func (m *Machine) openJournal() (err error) {
 	if m.orders.journal, _, err = order.Open(new(journalFile)); err != nil {
 		return err
 	}
-	m.orders.audienceKey = orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: m.orders.journal.Recipient()}
-	m.orders.outcomes = map[string]order.Outcome{}
+	m.orders.audienceKey = orderformat.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: m.orders.journal.EncryptionKey()}
+	m.orders.outcomes = map[string]order.SessionStatus{}
 	return nil
 }
 
@@ -54,23 +54,23 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *checkin.Loop) *
 		Gate: &order.Gate{
 			MachineID:   func() string { return m.ID },
 			AudienceKey: m.orders.audienceKey,
-			Key:         m.orders.journal,
+			Decrypter:   m.orders.journal,
 			Verify: order.NewVerifier(func() ([]wire.Signer, error) {
 				keys, _, err := signerfile.Parse(s.options.Orders.Signers.Format())
 				return keys, err
 			}),
 		},
-		Dial: func() (order.Plane, error) {
+		Dial: func() (order.PlaneClient, error) {
 			plane, cred, err := loop.SharedClient()
 			if err != nil {
 				return nil, err
 			}
 			return countedOrders{agent.OrderClient{Client: plane.(*counted).Client, Credential: cred}, s}, nil
 		},
-		BlockerCode: func() string { return "" },
-		CheckIn:     loop.CheckInSoon,
-		Now:         time.Now,
-		Log:         hclog.NewNullLogger(),
+		BlockerCode:    func() string { return "" },
+		RequestCheckIn: loop.CheckInSoon,
+		Now:            time.Now,
+		Log:            hclog.NewNullLogger(),
 	}
 
 	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.OnSessionEnded}
@@ -100,23 +100,23 @@ func (s *sessions) Start(_ context.Context, o *wire.Order, session string, begin
 	if err := begin(); err != nil {
 		return err
 	}
-	s.set(session, order.Outcome{State: wire.SessionRunning})
+	s.set(session, order.SessionStatus{State: wire.SessionRunning})
 	s.swarm.wg.Go(func() {
 		exit := s.swarm.options.Orders.Run(s.ctx, s.machine, o)
-		s.set(session, order.Outcome{State: wire.SessionExited, Exit: exit})
+		s.set(session, order.SessionStatus{State: wire.SessionExited, ExitCode: exit})
 		s.ended()
 	})
 	return nil
 }
 
-func (s *sessions) set(session string, o order.Outcome) {
+func (s *sessions) set(session string, o order.SessionStatus) {
 	state := &s.machine.orders
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	state.outcomes[session] = o
 }
 
-func (s *sessions) Poll(session string) order.Outcome {
+func (s *sessions) Poll(session string) order.SessionStatus {
 	state := &s.machine.orders
 	state.mu.Lock()
 	defer state.mu.Unlock()
@@ -138,7 +138,7 @@ func (f *journalFile) Read() ([]byte, error) {
 
 func (f *journalFile) Create(content []byte) error { return f.Replace(content) }
 
-func (f *journalFile) Rescue(content []byte) error { return f.Replace(content) }
+func (f *journalFile) ReplaceUsingReserve(content []byte) error { return f.Replace(content) }
 
 func (f *journalFile) Replace(content []byte) error {
 	f.content = content

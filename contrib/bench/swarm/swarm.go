@@ -102,7 +102,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 			return nil, err
 		}
 
-		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)}
+		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.MachineID)}
 		if o.Orders != nil {
 			if err := m.openJournal(); err != nil {
 				return nil, err
@@ -159,14 +159,14 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		answers = append(answers, wire.FeatureBatches)
 	}
 
-	loop := &checkin.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
+	loop := &checkin.Loop{Credentials: m.Store, Log: hclog.NewNullLogger(), BuildBody: func() wire.CheckBody {
 		return wire.CheckBody{BootID: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
-	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
+	}, Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 		return &counted{agent.NewWithTransport(&network{s: s}, pl, gate), s, m}, nil
 	}, MutualTLS: &checkin.MutualTLS{
 		Certs: m.Certs,
-		Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
+		Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualTLSClient, error) {
 			c, err := agent.NewMutual(pl, gate, proxy.Setting{},
 				url, source) // with its own connections, because a connection's client certificate identifies the machine
 			return &counted{c, s, m}, err

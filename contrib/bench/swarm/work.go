@@ -40,7 +40,7 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *checkin.Loop, a 
 
 	s.wg.Go(func() {
 		defer w.Unlock()
-		plane, cred, err := loop.NewClient()
+		plane, cred, err := loop.NewDedicatedClient()
 		if err != nil {
 			return
 		}

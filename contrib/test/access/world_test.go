@@ -121,10 +121,10 @@ func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
 	key := must(orderformat.NewKey())
 	audienceKey := orderformat.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
 	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
-	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Key: key, Verify: agentorder.NewVerifier(m.signers)}
-	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))
-	check(signers.WithTeamList(t.Context(), m.data, lists.FlatList(lists.InitialUpdate()), signers.Now, func(c signers.Change) error {
-		_, _, err := signers.Sync(m.data, c.TeamList, false, signers.Now)
+	m.gate = agentorder.Gate{MachineID: func() string { return m.ID }, AudienceKey: audienceKey, Decrypter: key, Verify: agentorder.NewVerifier(m.signers)}
+	must(signers.AddOrUpdate(m.data, []wire.Signer{emergency.key()}, signers.LocalChangeNumber))
+	check(signers.AcceptTeamList(t.Context(), m.data, lists.FlatList(lists.InitialUpdate()), signers.LocalChangeNumber, func(c signers.TeamListChange) error {
+		_, _, err := signers.SyncWithTeamList(m.data, c.TeamList, false, signers.LocalChangeNumber)
 		return err
 	}))
 	return m
@@ -134,8 +134,8 @@ func (m *machine) signers() ([]wire.Signer, error) { return signers.ListReadable
 
 // follow gives the machine an update, as any order does.
 func (m *machine) follow(t *testing.T, u teamlist.Update) error {
-	_, err := signers.ApplyDelivery(t.Context(), m.data, signers.Delivery{Update: u,
-		IsFromFullSigner: func() bool { return false }, UpdateLogins: func(signerfile.TeamList) error { return nil }})
+	_, err := signers.ApplyDelivery(t.Context(), m.data, signers.TeamListDelivery{Update: u,
+		IsFromFullSigner: func() bool { return false }, UpdateAuthorizedKeys: func(signerfile.TeamList) error { return nil }})
 	return err
 }
 
@@ -151,7 +151,7 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	text := must(o.SignedText())
 	sealed := must(m.gate.AudienceKey.SealOrder(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
 
-	_, by, err := m.gate.Admit(o.ID, sealed)
+	_, by, err := m.gate.OpenAndVerify(o.ID, sealed)
 	if err == nil && signer != job {
 		err = agentorder.CheckAuthor(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})
 	}

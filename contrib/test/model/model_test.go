@@ -254,7 +254,7 @@ func healAndConverge(r *rapid.T, w *world) {
 		generations[b.id] = row.Credential.Generation
 		st := b.agents[0].store.Status()
 		switch {
-		case st.State != wire.CredentialOK || st.WriteProblem != "" || st.Machine != b.id || st.Generation != row.Credential.Generation:
+		case st.State != wire.CredentialOK || st.WriteProblem != "" || st.MachineID != b.id || st.Generation != row.Credential.Generation:
 			r.Fatalf("%s does not reconnect: %+v, the plane has generation %d", b.id, st, row.Credential.Generation)
 		case !row.Pending.Rotate.IsZero() || !row.Credential.Next.IsZero() || row.Credential.Generation < 2:
 			r.Fatalf("%s does not finish its rotation: %+v", b.id, row)

@@ -230,7 +230,7 @@ func newMoveRun(r *rapid.T, w *world) *moveRun {
 	keys := artifact.Signers{dana.PublicKey()}.Format()
 	for _, b := range w.boxes {
 		g.must(w.install(b, 0))
-		g.must(credential.ReplaceFile(&process{disk: b.disk}, credential.SignersFile, keys))
+		g.must(credential.ReplaceAndVerify(&process{disk: b.disk}, credential.SignersFile, keys))
 		w.start(b)
 	}
 	return g

@@ -225,11 +225,11 @@ func (w *world) learn(id string, generation int64, s secret.Text) {
 func (w *world) start(b *box) {
 	p := &process{disk: b.disk}
 	a := &agentProcess{process: p, store: credential.Open(p), done: make(chan struct{})}
-	a.loop = &checkin.Loop{Store: a.store, Log: hclog.NewNullLogger(),
-		Body: func() wire.CheckBody {
-			return wire.CheckBody{Name: "box", HaveMaterial: a.store.Status().AppliedVersions}
+	a.loop = &checkin.Loop{Credentials: a.store, Log: hclog.NewNullLogger(),
+		BuildBody: func() wire.CheckBody {
+			return wire.CheckBody{Name: "box", HaveMaterial: a.store.Status().StatementVersions}
 		},
-		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
+		Dial: func(pl credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return agent.NewWithTransport(conn{w.net, p}, pl, gate), nil
 		}}
 
@@ -317,7 +317,7 @@ func (w *world) install(b *box, crash int) error {
 
 	for _, a := range b.agents {
 		a.store.Reload()
-		a.loop.Reload()
+		a.loop.NotifyReloaded()
 	}
 
 	return nil

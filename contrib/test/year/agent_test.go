@@ -54,7 +54,7 @@ var noLog = hclog.NewNullLogger()
 // runAgent returns when the context has ended.
 func runAgent(ctx context.Context, d *device) (err error) {
 	b := &boot{device: d, ctx: ctx, store: credential.Open(credential.Dir(d.data))}
-	if b.key, err = agent.SigningKey(d.data); err != nil {
+	if b.key, err = agent.LoadSigningKey(d.data); err != nil {
 		return err
 	}
 
@@ -62,15 +62,15 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		return err
 	}
 
-	b.loop = &checkin.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, OnBlockerChange: func() {}, OnClockSkew: func() {},
+	b.loop = &checkin.Loop{Credentials: b.store, BuildBody: b.checkInBody, Log: noLog, OnBlockerChange: func() {}, OnClockOffsetChange: func() {},
 		OnAccepted: func(a *wire.CheckAnswer) { b.runner.OnCheckIn(a.OrdersWaiting) },
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
+		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return plane.New(p, gate, proxy.Setting{})
 		}}
 
 	b.loop.Init()
 	never := func() bool { return false }
-	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), FailingFile: b.path(agentpath.FailingChecksFile), ExtraChecks: b.releaseChecks,
+	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), FailingNamesFile: b.path(agentpath.FailingChecksFile), ExtraChecks: b.releaseChecks,
 		IsPaused: never, OnBlockerChange: b.loop.CheckInSoon, Log: noLog}
 	b.health.Init()
 	b.uploads = &outputupload.Uploader{Sessions: b, IsPaused: never, SigningKey: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
@@ -79,11 +79,11 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		}}
 
 	b.uploads.Init()
-	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), ChecksDir: b.path(agentpath.ReleaseChecksDir), OnCurrentChange: b.reportSoon}
+	b.releases = &release.Keeper{StatePath: b.path(agentpath.ReleasesFile), ChecksDir: b.path(agentpath.ReleaseChecksDir), OnCurrentChange: b.reportSoon}
 	b.resolveReleases()
 	b.readSigners()
 	b.continueSessions()
-	for _, part := range []func(context.Context){b.loop.Run, b.runner.Run, b.health.Serve, b.uploads.Run} {
+	for _, part := range []func(context.Context){b.loop.Run, b.runner.Run, b.health.RunPeriodically, b.uploads.Run} {
 		b.working.Go(func() { part(ctx) })
 	}
 
@@ -101,13 +101,13 @@ func (b *boot) openOrders() error {
 		return err
 	}
 
-	gate := agent.NewGate(b.data, journal, b.store.Machine, time.Now)
+	gate := agent.NewOrderGate(b.data, journal, b.store.MachineID, time.Now)
 	gate.ApplyMemberLists = b.followLists
 	b.runner = &order.Runner{Journal: journal, Gate: gate, Sessions: b, Dial: b.dialForOrders, Signers: b.readableSigners,
 		Now: time.Now, Log: noLog,
-		BlockerCode: func() string { return "" },
-		CheckIn:     func() { b.loop.CheckInSoon() },
-		SigningKey:  func() *machinekey.Key { return b.key }}
+		BlockerCode:    func() string { return "" },
+		RequestCheckIn: func() { b.loop.CheckInSoon() },
+		SigningKey:     func() *machinekey.Key { return b.key }}
 
 	return nil
 }
@@ -125,16 +125,16 @@ func (b *boot) checkInBody() wire.CheckBody {
 	body.Arch = "amd64"
 	body.Facts = map[string]string{wire.FactUTCOffset: "+00:00"}
 	body.Answers = wire.AgentFeatures
-	body.HaveMaterial = b.store.Status().AppliedVersions
+	body.HaveMaterial = b.store.Status().StatementVersions
 	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}
-	body.Releases = agent.ReportReleases(b.releases, b.health)
+	body.Releases = agent.BuildReleaseReport(b.releases, b.health)
 	return body
 }
 
 func (b *boot) readSigners() {
 	b.readingSigners.Lock()
 	defer b.readingSigners.Unlock()
-	fingerprints, kinds, err := agent.ReportSigners(b.data, filepath.Dir(b.data), b.store.Machine(), b.runner.SigningKey)
+	fingerprints, kinds, err := agent.BuildSignerReport(b.data, filepath.Dir(b.data), b.store.MachineID(), b.runner.SigningKey)
 	b.noteProblem(err)
 	b.signers.Store(&wire.CheckBody{Signers: fingerprints, SignerKinds: kinds})
 	b.reportSoon()
@@ -147,18 +147,18 @@ func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
 	}
 
 	noLogins := func(signerfile.TeamList) error { return nil }
-	changed, err := signers.ApplyDelivery(b.ctx, b.data, signers.Delivery{Update: update, IsFromFullSigner: byFullSigner, UpdateLogins: noLogins})
+	changed, err := signers.ApplyDelivery(b.ctx, b.data, signers.TeamListDelivery{Update: update, IsFromFullSigner: byFullSigner, UpdateAuthorizedKeys: noLogins})
 	if changed {
 		b.readSigners()
 	}
 	if errors.Is(err, teamlist.ErrGap) {
-		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderListsMissing}
+		return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderListsMissing}
 	}
 
 	return nil
 }
 
-func (b *boot) dialForOrders() (order.Plane, error) {
+func (b *boot) dialForOrders() (order.PlaneClient, error) {
 	client, cred, err := b.loop.SharedClient()
 	if err != nil {
 		return nil, err
@@ -168,20 +168,20 @@ func (b *boot) dialForOrders() (order.Plane, error) {
 
 // withReleases adds the machine's versions to each result.
 type withReleases struct {
-	order.Plane
+	order.PlaneClient
 	boot *boot
 }
 
 func (p withReleases) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone {
-		r.Releases = agent.ReportReleases(p.boot.releases, p.boot.health)
+		r.Releases = agent.BuildReleaseReport(p.boot.releases, p.boot.health)
 	}
-	return p.Plane.ReportOrder(ctx, id, r)
+	return p.PlaneClient.ReportOrder(ctx, id, r)
 }
 
 func (b *boot) releaseChecks() (checks []health.Check) {
 	for _, v := range b.releases.Current() {
-		if v.Checked {
+		if v.CheckedByScript {
 			run := func(context.Context) health.Outcome { return b.runCheck(v) }
 			checks = append(checks, health.Check{Name: "release/" + v.String(), Timeout: time.Minute, Run: run})
 		}
@@ -190,12 +190,12 @@ func (b *boot) releaseChecks() (checks []health.Check) {
 }
 
 func (b *boot) runCheck(v release.Version) health.Outcome {
-	stored, _, err := b.releases.ReadCheck(v)
+	stored, _, err := b.releases.ReadHealthScript(v)
 	now := order.Clocks{Machine: time.Now(), Plane: time.Now()}
 	switch {
 	case err != nil:
 		return health.CannotStartOutcome(err)
-	case order.CheckAuthor(b.readableSigners, b.runner.Gate.AudienceKey.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
+	case order.CheckAuthor(b.readableSigners, b.runner.Gate.AudienceKey.Audience, stored.AuthorFingerprint(), &v.ReleaseMark, now) != nil:
 		return health.Outcome{State: wire.HealthStopped}
 	case b.program(v.Name).crashed:
 		return health.Outcome{State: wire.HealthCritical}

@@ -32,7 +32,7 @@ import (
 type image struct {
 	key   join.ImageKey
 	team  signerfile.TeamList
-	plane credential.Plane
+	plane credential.PlaneConfig
 }
 
 func readImage(file, rootsPEM string) (i image, err error) {
@@ -52,7 +52,7 @@ func readImage(file, rootsPEM string) (i image, err error) {
 		return i, err
 	}
 
-	i.plane = credential.Plane{URL: planeURL, RootsPEM: rootsPEM}
+	i.plane = credential.PlaneConfig{URL: planeURL, RootsPEM: rootsPEM}
 	i.team, err = signerfile.ParseTeam(files["signers"])
 	i.team.TakeOver = true
 	return i, err
@@ -90,7 +90,7 @@ func (d *device) locked(f func()) {
 func (d *device) isOn() bool { return d.stop != nil }
 
 // id returns "" until the device has joined.
-func (d *device) id() string { return credential.Open(credential.Dir(d.data)).Machine() }
+func (d *device) id() string { return credential.Open(credential.Dir(d.data)).MachineID() }
 
 func (d *device) program(release string) (p program) {
 	d.locked(func() { p = d.programs[release] })
@@ -149,17 +149,17 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // join is one try of the first-boot service.
 func (d *device) join(ctx context.Context) error {
-	installation, err := enroll.InstallationID(d.data)
+	installation, err := enroll.EnsureInstallationID(d.data)
 	if err != nil {
 		return err
 	}
 
-	recipient, err := agent.OrderRecipient(d.data)
+	recipient, err := agent.EnsureEncryptionKey(d.data)
 	if err != nil {
 		return err
 	}
 
-	keys, err := agent.PublicKeys(d.data, orderformat.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
+	keys, err := agent.EnsurePublicKeys(d.data, orderformat.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (d *device) join(ctx context.Context) error {
 
 	var granted *wire.Credential
 	if d.admission != nil {
-		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.SigningKey})
+		granted, err = d.useAdmission(ctx, client, enroll.Request{InstallationID: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.SigningKey})
 	} else {
 		granted, err = d.askForApproval(ctx, client, join.Request{Installation: installation.Digest(), Keys: keys, Serial: d.serial})
 	}
@@ -180,7 +180,7 @@ func (d *device) join(ctx context.Context) error {
 		return err
 	}
 
-	if err := signers.WithTeamList(ctx, d.data, d.image.team, signers.Now, d.takeFirstSigners); err != nil {
+	if err := signers.AcceptTeamList(ctx, d.data, d.image.team, signers.LocalChangeNumber, d.takeFirstSigners); err != nil {
 		return err
 	}
 
@@ -188,7 +188,7 @@ func (d *device) join(ctx context.Context) error {
 	return err
 }
 
-func (d *device) takeFirstSigners(list signers.Change) error {
+func (d *device) takeFirstSigners(list signers.TeamListChange) error {
 	if d.admission != nil {
 		admitter, _, err := signerfile.ParseStrict([]byte(d.admission.Signer))
 		if err != nil {
@@ -198,7 +198,7 @@ func (d *device) takeFirstSigners(list signers.Change) error {
 			list.Keys = append(admitter, list.Keys...)
 		}
 	}
-	_, err := signers.Replace(d.data, list.Keys)
+	_, err := signers.ReplaceAll(d.data, list.Keys)
 	return err
 }
 
@@ -209,7 +209,7 @@ func (d *device) useAdmission(ctx context.Context, client *plane.Client, request
 		}
 	}
 	request.Noticef = func(string, ...any) {}
-	return enroll.Join(ctx, client, d.admission, request)
+	return enroll.JoinWithAdmission(ctx, client, d.admission, request)
 }
 
 func (d *device) askForApproval(ctx context.Context, client *plane.Client, request join.Request) (*wire.Credential, error) {
@@ -219,8 +219,8 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 	}
 	defer asker.Close()
 
-	disk := enroll.ImageCopy{FirstBootDir: filepath.Dir(d.data), DataDir: d.data, Key: d.image.key, Plane: asker, Rotator: client}
-	asking, err := disk.Credential()
+	disk := enroll.ImageEnrollment{FirstBootDir: filepath.Dir(d.data), DataDir: d.data, ImageKey: d.image.key, Plane: asker, Rotator: client}
+	asking, err := disk.EnsureRequestSecret()
 	if err != nil {
 		return nil, err
 	}

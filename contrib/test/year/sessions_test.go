@@ -37,7 +37,7 @@ type session struct {
 	keys    []string // the fingerprints of the signer and the author
 	began   time.Time
 	idle    bool // the device has the version already
-	outcome order.Outcome
+	outcome order.SessionStatus
 }
 
 // Start implements order.Sessions.
@@ -45,7 +45,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	signer := order.SignerOf(ctx)
 	author := cmp.Or(o.Author(), signer.Fingerprint)
 	s := &session{order: o, dir: b.path("session-" + id), keys: []string{signer.Fingerprint, author}, began: time.Now(),
-		outcome: order.Outcome{State: wire.SessionRunning}}
+		outcome: order.SessionStatus{State: wire.SessionRunning}}
 	if o.Release == nil {
 		return b.startSession(id, s, begin)
 	}
@@ -55,14 +55,14 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	if errors.Is(err, release.ErrAlreadyCurrent) {
 		s.idle = true
 		if !signer.HasAllowlist() {
-			b.noteProblem(b.releases.SetAuthor(o.Release.Name, author))
+			b.noteProblem(b.releases.SetCheckAuthor(o.Release.Name, author))
 		}
 		return b.startSession(id, s, begin)
 	}
 	if err != nil {
-		return agent.TranslateReserveError(err)
+		return agent.ReserveErrorToNotStarted(err)
 	}
-	defer b.releases.FinishStarting(o.Release.Name)
+	defer b.releases.ClearStartingMark(o.Release.Name)
 
 	var check *release.HealthScript
 	if o.Phases != nil {
@@ -79,9 +79,9 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 
 func (b *boot) startSession(id string, s *session, begin func() error) error {
 	if each := s.order.Each; each != nil && !s.idle {
-		archive, err := b.runner.Gate.DecryptEach(each.Sealed)
+		archive, err := b.runner.Gate.DecryptPerMachineFile(each.Sealed)
 		if err != nil {
-			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
+			return &order.NotStartedError{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 		s.secret, err = onlyFile(bytes.NewReader(archive))
 		b.noteProblem(err)
@@ -92,7 +92,7 @@ func (b *boot) startSession(id string, s *session, begin func() error) error {
 	}
 
 	b.noteProblem(os.Mkdir(s.dir, 0o700))
-	if ticket := outputupload.CheckpointFor(s.order); ticket != nil {
+	if ticket := outputupload.InitialCheckpointJSON(s.order); ticket != nil {
 		b.noteProblem(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
 	}
 
@@ -132,14 +132,14 @@ func (b *boot) runSession(s *session) {
 		return
 	}
 
-	outcome := order.Outcome{Exit: wire.ExitNotRun, Phase: wire.PhaseDownload}
+	outcome := order.SessionStatus{ExitCode: wire.ExitNotRun, Phase: wire.PhaseDownload}
 	if err == nil {
 		outcome = b.actOut(s, build)
 	}
 
 	outcome.State = wire.SessionExited
 	b.locked(func() { s.outcome = outcome })
-	b.uploads.OnSessionChange()
+	b.uploads.NotifySessionChange()
 	b.runner.OnSessionEnded()
 }
 
@@ -170,7 +170,7 @@ func (b *boot) download(s *session) (string, error) {
 const brokenSuffix = "-broken"
 
 // actOut does what the order's command would do.
-func (b *boot) actOut(s *session, build string) order.Outcome {
+func (b *boot) actOut(s *session, build string) order.SessionStatus {
 	var argv []string
 	for _, word := range s.order.Argv {
 		argv = append(argv, string(word))
@@ -184,26 +184,26 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 	switch {
 	case s.idle, name == "true", name == ":":
 	case name == "false":
-		return order.Outcome{Exit: 1}
+		return order.SessionStatus{ExitCode: 1}
 	case name == install.SyncSignersOrder:
 		if b.syncSigners(argv[4:]) != nil {
-			return order.Outcome{Exit: 1}
+			return order.SessionStatus{ExitCode: 1}
 		}
 	case name == "deploy.sh":
 		if b.takeGlitch() || strings.HasSuffix(build, brokenSuffix) {
-			return order.Outcome{Exit: 1, CutOffCause: wire.OrderUndone, Phase: wire.PhaseVerify}
+			return order.SessionStatus{ExitCode: 1, CutOffCause: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
 		installed := program{version: build, secret: s.secret, published: s.order.Release.SignedAt()}
 		b.locked(func() { b.programs[s.order.Release.Name] = installed })
 	case name == "restart-logger":
 		if b.takeGlitch() {
-			return order.Outcome{Exit: 1}
+			return order.SessionStatus{ExitCode: 1}
 		}
 	default:
 		b.noteProblem(fmt.Errorf("the simulation cannot act out %q", argv))
 	}
 
-	return order.Outcome{}
+	return order.SessionStatus{}
 }
 
 func (d *device) takeGlitch() bool {
@@ -227,19 +227,19 @@ func (b *boot) syncSigners(args []string) error {
 	b.noteProblem(err)
 	defer b.readSigners()
 
-	return signers.WithTeamList(b.ctx, b.data, list, signers.ChangeNumber(number), func(change signers.Change) error {
-		_, _, err := signers.Sync(b.data, change.TeamList, exact, signers.ChangeNumber(number))
+	return signers.AcceptTeamList(b.ctx, b.data, list, signers.ChangeNumber(number), func(change signers.TeamListChange) error {
+		_, _, err := signers.SyncWithTeamList(b.data, change.TeamList, exact, signers.ChangeNumber(number))
 		return err
 	})
 }
 
-func (d *device) outcome(id string) order.Outcome {
+func (d *device) outcome(id string) order.SessionStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if s := d.sessions[id]; s != nil {
 		return s.outcome
 	}
-	return order.Outcome{State: wire.SessionGone}
+	return order.SessionStatus{State: wire.SessionGone}
 }
 
 func (b *boot) resolveReleases() {
@@ -247,7 +247,7 @@ func (b *boot) resolveReleases() {
 		switch o := b.outcome(id); {
 		case o.State == wire.SessionRunning:
 			return release.Undecided
-		case o.State == wire.SessionExited && o.Exit == 0:
+		case o.State == wire.SessionExited && o.ExitCode == 0:
 			return release.Succeeded
 		}
 		return release.Failed
@@ -255,7 +255,7 @@ func (b *boot) resolveReleases() {
 }
 
 // Poll implements order.Sessions.
-func (b *boot) Poll(id string) order.Outcome {
+func (b *boot) Poll(id string) order.SessionStatus {
 	defer b.resolveReleases()
 	return b.outcome(id)
 }
@@ -264,7 +264,7 @@ func (b *boot) Poll(id string) order.Outcome {
 func (b *boot) Stop(_ context.Context, id string, _ time.Time) error {
 	b.locked(func() {
 		if s := b.sessions[id]; s != nil && s.hangs() {
-			s.outcome = order.Outcome{State: wire.SessionExited, Exit: 143, CutOffCause: wire.OrderStopped}
+			s.outcome = order.SessionStatus{State: wire.SessionExited, ExitCode: 143, CutOffCause: wire.OrderStopped}
 			b.working.Go(b.runner.OnSessionEnded)
 		}
 	})
@@ -279,8 +279,8 @@ func (*boot) IsIdle() bool { return true }
 // IsOutputComplete implements outputupload.Sessions.
 func (d *device) IsOutputComplete(id string) bool { return d.outcome(id).State != wire.SessionRunning }
 
-// UploadDirs implements outputupload.Sessions.
-func (d *device) UploadDirs() map[string]string {
+// PendingUploadDirs implements outputupload.Sessions.
+func (d *device) PendingUploadDirs() map[string]string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	dirs := map[string]string{}

@@ -43,7 +43,7 @@ func (m *copyModel) startAgent() (agent *reach.Agent, stop func()) {
 	n := &modelNetwork{model: m, accepted: make(chan net.Conn)}
 	n.token, _ = s.Tokens.Mint(time.Hour, token.Grant{})
 
-	server := &http.Server{Handler: s.AgentServer().Handler}
+	server := &http.Server{Handler: s.AgentSocketServer().Handler}
 	go server.Serve(n)
 
 	return &reach.Agent{Client: agentclient.New(n)}, func() {

@@ -104,7 +104,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			c.Inst.recordRollback(ctx, c.To, c.From)
 		}
 
-		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
+		// setCurrentUnlessIntact may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
 		previous := c.Inst.DiskState.previousVersion
 		if previous == c.From {

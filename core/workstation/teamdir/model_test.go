@@ -59,16 +59,16 @@ func (m *model) admin() *computer {
 func (m *model) deliver(i int, u teamlist.Update) {
 	u, err := teamlist.ParseUpdate(u.Format())
 	must(m.t, err)
-	delivery := signers.Delivery{Update: u, IsFromFullSigner: func() bool { return true }, UpdateLogins: func(signerfile.TeamList) error { return nil }}
+	delivery := signers.TeamListDelivery{Update: u, IsFromFullSigner: func() bool { return true }, UpdateAuthorizedKeys: func(signerfile.TeamList) error { return nil }}
 	_, err = signers.ApplyDelivery(m.t.Context(), m.machines[i], delivery)
 	must(m.t, err)
-	m.confirmed[i] = append(m.confirmed[i], signers.ReadChain(m.machines[i]).Head.Digest)
+	m.confirmed[i] = append(m.confirmed[i], signers.ReadTeamChain(m.machines[i]).Head.Digest)
 }
 
 // syncMachine does what agentd signers sync does.
 func (m *model) syncMachine(i int, inForce *teamlist.InForce) error {
-	return signers.WithTeamList(m.t.Context(), m.machines[i], inForce.FlatList(inForce.InitialUpdate()), signers.Now, func(change signers.Change) error {
-		_, _, err := signers.Sync(m.machines[i], change.TeamList, false, signers.Now)
+	return signers.AcceptTeamList(m.t.Context(), m.machines[i], inForce.FlatList(inForce.InitialUpdate()), signers.LocalChangeNumber, func(change signers.TeamListChange) error {
+		_, _, err := signers.SyncWithTeamList(m.machines[i], change.TeamList, false, signers.LocalChangeNumber)
 		return err
 	})
 }

@@ -28,7 +28,7 @@ const (
 	// Every planed knows these four records of an order.
 	Orders       Table = "order"        // number → order.Order; the counter is the highest number
 	OrderIDs     Table = "order_id"     // machine ID and order ID → number
-	OpenOrders   Table = "open_order"   // machine ID and number → order.Entry, until the order has ended
+	OpenOrders   Table = "open_order"   // machine ID and number → order.JournalEntry, until the order has ended
 	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
 
 	// A planed without batches neither reads nor changes the remaining tables.

@@ -57,7 +57,7 @@ func TestBlockedMutualTLSPortHasWayBack(t *testing.T) { // R27
 				m := w.machines[0]
 				w.must("rotate %s --kind mtls --wait --timeout 1m", m.name)
 				wait(2 * interval)
-				old, _ := m.host.loop.Store.CredentialToPresent()
+				old, _ := m.host.loop.Credentials.CredentialToPresent()
 				w.network.setFirewall(blockPort)
 				wait(2 * time.Minute)
 				if o := w.overview(); !o.names(wire.ConcernMTLS, m) || o.names(wire.ConcernSilent, m) {
@@ -75,7 +75,7 @@ func TestBlockedMutualTLSPortHasWayBack(t *testing.T) { // R27
 
 				row := w.row(m)
 				if !m.host.checksIn() || row.Credential.Kind != wire.KindBearer || row.Requests.Rotate != nil || row.Credential.Generation <= old.Generation {
-					w.failf("want the machine back with a new token, got %+v and %+v", row.Credential, m.host.loop.Status())
+					w.failf("want the machine back with a new token, got %+v and %+v", row.Credential, m.host.loop.LastResult())
 				}
 				if w.overview().has(wire.ConcernMTLS) {
 					w.failf("the overview still blames the port")

@@ -80,11 +80,11 @@ func (n *network) context() context.Context {
 // agentTransport is the transport of an agent's client. source is nil for a bearer token.
 type agentTransport struct {
 	network *network
-	plane   credential.Plane
+	plane   credential.PlaneConfig
 	source  func() *tls.Certificate
 }
 
-func (n *network) agentClient(p credential.Plane, gate *wire.CredentialGate, source func() *tls.Certificate) *agentclient.Client {
+func (n *network) agentClient(p credential.PlaneConfig, gate *wire.CredentialGate, source func() *tls.Certificate) *agentclient.Client {
 	return agentclient.NewWithTransport(agentTransport{n, p, source}, p, gate)
 }
 
@@ -317,7 +317,7 @@ func (h *host) shutDown() {
 
 func (h *host) checksIn() bool {
 	age, ever := h.loop.LastAcceptedAge()
-	return ever && age < 2*interval && h.loop.Status().OK
+	return ever && age < 2*interval && h.loop.LastResult().OK
 }
 
 func (w *world) boot(h *host) {
@@ -326,13 +326,13 @@ func (w *world) boot(h *host) {
 	}
 
 	store := credential.Open(credential.Dir(h.dir))
-	loop := &checkin.Loop{Store: store, Log: noLog,
-		Body: func() wire.CheckBody { return wire.CheckBody{HaveMaterial: store.Status().AppliedVersions} },
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (checkin.Plane, error) {
+	loop := &checkin.Loop{Credentials: store, Log: noLog,
+		BuildBody: func() wire.CheckBody { return wire.CheckBody{HaveMaterial: store.Status().StatementVersions} },
+		Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate) (checkin.PlaneClient, error) {
 			return w.network.agentClient(p, gate, nil), nil
 		},
-		MutualTLS: &checkin.MutualTLS{Certs: certificate.Open(credential.Dir(h.dir), store.Machine),
-			Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualPlane, error) {
+		MutualTLS: &checkin.MutualTLS{Certs: certificate.Open(credential.Dir(h.dir), store.MachineID),
+			Dial: func(p credential.PlaneConfig, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (checkin.MutualTLSClient, error) {
 				p.URL = url
 				return w.network.agentClient(p, gate, source), nil
 			}}}

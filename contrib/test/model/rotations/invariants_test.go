@@ -84,7 +84,7 @@ func (w *world) awaitCheckIns() (stranded []*machine) {
 		stranded = slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.host.isOn() || m.host.checksIn() })
 
 		// An agent may have to try each of its credentials. Until its first response, it has the default interval.
-		stillTrying := func(m *machine) bool { return time.Since(started).Seconds() < 30*m.host.loop.Status().IntervalS }
+		stillTrying := func(m *machine) bool { return time.Since(started).Seconds() < 30*m.host.loop.LastResult().IntervalS }
 		if !slices.ContainsFunc(stranded, stillTrying) {
 			return stranded
 		}
@@ -117,7 +117,7 @@ func (w *world) checkInvariants() overview {
 		switch {
 		case slices.Contains(stranded, m) && !o.explains(m):
 			w.run("overview")
-			w.failf("%s cannot check in, and the overview does not say why: %s", m.name, m.host.loop.Status().Error)
+			w.failf("%s cannot check in, and the overview does not say why: %s", m.name, m.host.loop.LastResult().Error)
 		case m.host.isOn() && m.host.checksIn() && o.names(wire.ConcernBehind, m):
 			w.failf("%s checks in, but the overview calls its credential outdated", m.name)
 		case slices.Contains(stranded, m) && m.clone != nil && m.clone.checksIn() && !o.names(wire.ConcernClone, m):
@@ -160,14 +160,14 @@ func (w *world) noteCredentials() {
 		}
 
 		known := false
-		bearer, _ := m.host.loop.Store.CredentialToPresent()
+		bearer, _ := m.host.loop.Credentials.CredentialToPresent()
 		for _, c := range w.secrets.credentials {
-			c.retired = c.retired || (c.bearer.Machine == m.id && c.bearer.Generation < row.Credential.Generation)
+			c.retired = c.retired || (c.bearer.MachineID == m.id && c.bearer.Generation < row.Credential.Generation)
 			known = known || c.bearer.Secret.Digest() == bearer.Secret.Digest()
 		}
 
 		if !known && m.host.isOn() && m.host.checksIn() {
-			w.secrets.credentials = append(w.secrets.credentials, &usedCredential{bearer: bearer, key: m.host.loop.MutualTLS.Certs.Current()})
+			w.secrets.credentials = append(w.secrets.credentials, &usedCredential{bearer: bearer, key: m.host.loop.MutualTLS.Certs.CurrentKey()})
 		}
 	}
 }
@@ -182,7 +182,7 @@ func (w *world) checkSecrets(o overview) {
 	}
 
 	ctx := w.network.context()
-	at := credential.Plane{URL: w.settings().URL, RootsPEM: w.rootPEM()}
+	at := credential.PlaneConfig{URL: w.settings().URL, RootsPEM: w.rootPEM()}
 	for _, g := range w.secrets.gates {
 		if g.retired && !slices.Contains(o.Revived, wire.MaterialGate) && w.acceptsGate(ctx, at, g) {
 			w.failf("version %d of the gate token is retired, but valid", g.Version)
@@ -191,7 +191,7 @@ func (w *world) checkSecrets(o overview) {
 
 	for _, m := range w.machines {
 		for _, c := range w.secrets.credentials {
-			silent := c.retired && c.bearer.Machine == m.id && !o.names(wire.ConcernRevived, m)
+			silent := c.retired && c.bearer.MachineID == m.id && !o.names(wire.ConcernRevived, m)
 			// The request would mark a rolled-back machine, and so hide a failure of the first invariant.
 			if silent && m.newerDisk == "" && w.acceptsCredential(ctx, at, c) {
 				w.failf("generation %d of %s is retired, but valid", c.bearer.Generation, m.name)
@@ -201,22 +201,22 @@ func (w *world) checkSecrets(o overview) {
 }
 
 // acceptsGate sends a malformed check-in, which gets status 400 if it passes the gate.
-func (w *world) acceptsGate(ctx context.Context, at credential.Plane, g *gateToken) bool {
+func (w *world) acceptsGate(ctx context.Context, at credential.PlaneConfig, g *gateToken) bool {
 	_, err := w.network.agentClient(at, &g.CredentialGate, nil).CheckIn(ctx, credential.Credential{}, wire.CheckHeader{}, nil)
 	return w.statusOf(err) != http.StatusUnauthorized
 }
 
-func (w *world) acceptsCredential(ctx context.Context, at credential.Plane, c *usedCredential) bool {
+func (w *world) acceptsCredential(ctx context.Context, at credential.PlaneConfig, c *usedCredential) bool {
 	var source func() *tls.Certificate
 	if c.key != nil {
 		if !time.Now().Before(c.key.Expires) {
 			return false
 		}
 		at.URL += ":" + mtlsPort
-		source = func() *tls.Certificate { return c.key.TLS }
+		source = func() *tls.Certificate { return c.key.TLSCert }
 	}
 
-	_, _, err := w.network.agentClient(at, nil, source).Material(ctx, c.bearer, wire.MaterialGate, 1)
+	_, _, err := w.network.agentClient(at, nil, source).FetchMaterial(ctx, c.bearer, wire.MaterialGate, 1)
 	if c.key != nil && err != nil && !errors.As(err, new(*agentclient.Refusal)) {
 		return false // the handshake failed, because the certificate's root is retired
 	}
@@ -226,7 +226,7 @@ func (w *world) acceptsCredential(ctx context.Context, at credential.Plane, c *u
 
 func (w *world) statusOf(err error) int {
 	if refusal, ok := errors.AsType[*agentclient.Refusal](err); ok {
-		return refusal.Status
+		return refusal.HTTPStatus
 	}
 	w.check(err)
 	return http.StatusOK
@@ -331,7 +331,7 @@ func (w *world) repeatSigned(o overview) {
 
 	reinstall := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return m.host.checksIn() })
 	for _, m := range reinstall {
-		w.tellf("%s stays absent: %s", m.name, m.host.loop.Status().Error)
+		w.tellf("%s stays absent: %s", m.name, m.host.loop.LastResult().Error)
 		m.clone.shutDown()
 		w.must("delete %s --yes", m.id)
 	}
