@@ -530,7 +530,7 @@ func (a *Agent) detectOwnBlockers() []wire.Blocker {
 	if e := a.loopbackErr.Load(); e != nil {
 		add("listener_unusable", wire.SeverityWarn,
 			*e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
-				repairRemedySuffix+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
+				repairRemedySuffix+printable.ShellCommand("rm", filepath.Join(a.Dirs.Data, agentpath.ListenAddressFile))+" && fleet restart MACHINE --or-order")
 	}
 
 	return out

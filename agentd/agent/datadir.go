@@ -34,7 +34,7 @@ func (a *Agent) isDataDirReplaced() bool {
 // fillDiskReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
 func (a *Agent) fillDiskReserve() {
 	var size int64
-	for _, name := range []string{agentpath.OrdersFile, agentpath.TeamChainFile} {
+	for _, name := range []string{agentpath.OrderJournalFile, agentpath.TeamChainFile} {
 		if info, err := os.Stat(filepath.Join(a.Dirs.Data, name)); err == nil {
 			size += info.Size()
 		}

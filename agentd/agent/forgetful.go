@@ -28,7 +28,7 @@ func recordBoot(data, boot string) int64 {
 	}
 
 	count++
-	if durable.WriteFile(filepath.Join(data, agentpath.BootsFile), fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
+	if durable.WriteFile(filepath.Join(data, agentpath.BootCountFile), fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
 		return 0
 	}
 
@@ -37,7 +37,7 @@ func recordBoot(data, boot string) int64 {
 
 // readBootCount returns how many boots the data directory has recorded, and the ID of the last one.
 func readBootCount(data string) (count int64, last string) {
-	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.BootsFile), 256) // without a usable file, the count begins again
+	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.BootCountFile), 256) // without a usable file, the count begins again
 	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
 	count, _ = strconv.ParseInt(number, 10, 32)
 	return count, last

@@ -20,7 +20,7 @@ const healthCheckWaitTimeout = 10 * time.Second
 
 func (a *Agent) setUpHealth() {
 	a.healthChecks = &health.Keeper{
-		Dir:              filepath.Join(a.Dirs.Data, agentpath.ChecksDir),
+		Dir:              filepath.Join(a.Dirs.Data, agentpath.HealthChecksDir),
 		FailingNamesFile: filepath.Join(a.Dirs.Data, agentpath.FailingChecksFile),
 		RunCheck:         a.runHealthCheck,
 		ExtraChecks:      releaseHealthChecks{a}.forCurrentVersions,

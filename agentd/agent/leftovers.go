@@ -27,5 +27,5 @@ func (a *Agent) leftoverFilesWarning() *wire.Blocker {
 
 // CleanLeftoversCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.
 func CleanLeftoversCommand(data string) string {
-	return printable.Shell("sudo", filepath.Join(data, agentpath.CurrentLink, "agentd"), "clean", "--data", data)
+	return printable.ShellCommand("sudo", filepath.Join(data, agentpath.CurrentLink, "agentd"), "clean", "--data", data)
 }

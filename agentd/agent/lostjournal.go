@@ -23,7 +23,7 @@ type journalKeyRecord struct {
 // detectLostJournal compares the journal's key with that of the last run. "damaged" means that agentd has just replaced a
 // damaged journal.
 func (a *Agent) detectLostJournal(recipient string, damaged bool) {
-	file := filepath.Join(a.Dirs.Data, agentpath.OrdersNoteFile)
+	file := filepath.Join(a.Dirs.Data, agentpath.JournalPublicKeyFile)
 	var note journalKeyRecord
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
 		note = journalKeyRecord{}
@@ -48,7 +48,7 @@ func (a *Agent) detectLostJournal(recipient string, damaged bool) {
 // repairJournalIfChanged calls repairJournal if the journal's file has changed. It costs an idle agent one system call. Only detectOwnBlockers
 // calls it, so calls do not overlap.
 func (a *Agent) repairJournalIfChanged() {
-	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrdersFile))
+	now, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.OrderJournalFile))
 	was := a.lastIntactJournalStat
 	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
 		return
@@ -76,7 +76,7 @@ func (a *Agent) repairJournal() (intact bool) {
 			a.orderJournalErr.Store(&problem)
 			return false
 		}
-		a.recordRepairs([]string{agentpath.OrdersFile}, nil)
+		a.recordRepairs([]string{agentpath.OrderJournalFile}, nil)
 	}
 
 	a.orderJournalErr.Store(nil)

@@ -90,7 +90,7 @@ func (a *Agent) awaitOrderRunner() *order.Runner {
 // if the context ends first.
 func (a *Agent) openJournalWithRetry(ctx context.Context, failed func()) *order.Journal {
 	for {
-		file := filepath.Join(a.Dirs.Data, agentpath.OrdersFile)
+		file := filepath.Join(a.Dirs.Data, agentpath.OrderJournalFile)
 		_, absent := os.Lstat(file)
 		j, created, err := order.Open(order.DiskFile(file))
 		if err == nil {
@@ -254,7 +254,7 @@ func (nonReplacingJournal) Replace([]byte) error {
 // EnsureEncryptionKey returns the public key for encrypting orders to this machine. It reads the key from the order
 // journal, which it creates if necessary.
 func EnsureEncryptionKey(data string) (string, error) {
-	j, _, err := order.Open(nonReplacingJournal{order.DiskFile(filepath.Join(data, agentpath.OrdersFile))})
+	j, _, err := order.Open(nonReplacingJournal{order.DiskFile(filepath.Join(data, agentpath.OrderJournalFile))})
 	if err != nil {
 		return "", err
 	}

@@ -61,7 +61,7 @@ func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
 	synctest.Test(t, func(t *testing.T) {
 		s := sessionsWithoutHost(t)
 		dir := filepath.Join(s.sessions.SessionsDir, wire.NewSessionID())
-		j, _, err := order.Open(order.DiskFile(filepath.Join(s.dataDir, agentpath.OrdersFile)))
+		j, _, err := order.Open(order.DiskFile(filepath.Join(s.dataDir, agentpath.OrderJournalFile)))
 		err = errors.Join(err, shim.PersistAsUnfinished(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
 		if err != nil {
 			t.Fatal(err)

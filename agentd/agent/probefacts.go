@@ -35,7 +35,7 @@ func (a *Agent) writeProbeFacts() {
 		}
 	}
 
-	path := filepath.Join(a.Dirs.Data, agentpath.FactsFile)
+	path := filepath.Join(a.Dirs.Data, agentpath.ProbeFactsFile)
 	written := a.probeFactsWrittenAt.Load()
 	isRecent := written != nil && time.Since(*written) < rewriteFactsAfter
 	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && fileHasFacts(path, facts) {

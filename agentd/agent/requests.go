@@ -102,7 +102,7 @@ func (a *Agent) serveLogRequests(ctx context.Context) {
 
 // uploadLogIfUnanswered uploads the log, unless an earlier run of agentd has already answered the same request.
 func (a *Agent) uploadLogIfUnanswered(ctx context.Context, r planeRequest) error {
-	note, value := filepath.Join(a.Dirs.Data, agentpath.LogRequestFile), r.requestedAt.UTC().Format(time.RFC3339Nano)+"\n"
+	note, value := filepath.Join(a.Dirs.Data, agentpath.LastLogRequestFile), r.requestedAt.UTC().Format(time.RFC3339Nano)+"\n"
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
 		return nil
 	}

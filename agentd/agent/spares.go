@@ -36,12 +36,12 @@ var backedUpFiles = []statebackup.File{
 	{Name: agentpath.SigningKeyFile, IsValid: isSigningKeySeed},
 	{Name: proxy.SettingFile, IsValid: json.Valid},
 	{Name: agentpath.ServiceFile, IsValid: json.Valid},
-	{Name: agentpath.LoginFile, IsValid: json.Valid},
+	{Name: agentpath.LoginEnvFile, IsValid: json.Valid},
 	{Name: agentpath.RemovedSignersFile, IsValid: json.Valid},
-	{Name: agentpath.TeamListFile, IsValid: json.Valid},
+	{Name: agentpath.TeamListNumberFile, IsValid: json.Valid},
 	{Name: agentpath.ReleasesFile, IsValid: json.Valid},
-	{Name: agentpath.HostFile, IsValid: isValidHostFile},
-	{Name: agentpath.ListenFile, IsValid: isNotEmpty, MayBeRemoved: true},
+	{Name: agentpath.LastHostFile, IsValid: isValidHostFile},
+	{Name: agentpath.ListenAddressFile, IsValid: isNotEmpty, MayBeRemoved: true},
 	{Name: agentpath.SkippedVersionFile, IsValid: isNotEmpty, MayBeRemoved: true},
 	{Name: enroll.ArtifactSignersFile, IsValid: isSignerList, ReportOnly: true},
 	{Name: agentpath.SignersFile, IsValid: isSignerList, ReportOnly: true},
@@ -165,7 +165,7 @@ func (a *Agent) damagedSignersRemedy(damaged []string) string {
 	}
 
 	return install + "; without SSH, delete the signer list and then add its keys again: fleet run MACHINE --repair --dir " +
-		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
+		printable.ShellCommand(a.Dirs.Data) + " -- " + printable.ShellCommand(remove...)
 }
 
 // repairAndListBlockers repairs what it can, and returns the blockers for damaged files.

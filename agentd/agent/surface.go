@@ -91,7 +91,7 @@ const loopbackSocketName = "loopback"
 func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	addr := a.LoopbackAddr
 	if addr == "" {
-		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.ListenFile), 256)
+		b, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.ListenAddressFile), 256)
 		if err != nil {
 			a.HandoverSockets.Take(loopbackSocketName).Close()
 			if !errors.Is(err, fs.ErrNotExist) {

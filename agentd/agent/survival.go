@@ -67,7 +67,7 @@ func (a *Agent) recordUnattendedStart() {
 	if !isFirstOfBoot || a.Getenv("SSH_CONNECTION") != "" || !hostshutdown.MayBeUnattendedStart() {
 		return
 	}
-	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), []byte(boot), 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, agentpath.LastUnattendedBootFile), []byte(boot), 0o600); err != nil {
 		a.Log.Warn("cannot record that the agent started at boot", "error", err)
 	}
 }
@@ -75,7 +75,7 @@ func (a *Agent) recordUnattendedStart() {
 // wouldStayDownAfterReboot reports whether the agent would stay down after a reboot.
 func (a *Agent) wouldStayDownAfterReboot() bool {
 	blockers, _ := a.readinessProbes.Blockers()
-	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.UnattendedFile), 256)
+	boot, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.LastUnattendedBootFile), 256)
 	return staysDownAfterReboot(blockers, a.serviceRecord.Needs, err == nil && string(boot) == hostshutdown.BootID())
 }
 

@@ -229,7 +229,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
 		// refuse the token now, so that the client asks for a new one.
-		if !valid || !loopback.Admit(r) || s.restartIfGroupsChanged(r, false) {
+		if !valid || !loopback.AdmitIfLocal(r) || s.restartIfGroupsChanged(r, false) {
 			writeError(w, newStatusError(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
@@ -380,7 +380,7 @@ func (s *Server) LoopbackServer() (*HTTP, error) {
 		return nil, errors.New("cannot listen on the loopback port: API tokens are not configured")
 	}
 	srv := s.AgentSocketServer()
-	loopback.Configure(srv.Server)
+	loopback.ConfigureServer(srv.Server)
 	guarded := srv.ConnContext
 	srv.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return withConn(guarded(ctx, c), c) }
 	return srv, nil

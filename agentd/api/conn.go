@@ -126,7 +126,7 @@ type connKey struct{}
 // withConn stores the connection in the context of its requests.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
 	if guarded, ok := conn.(*loopback.Conn); ok {
-		conn = guarded.Stream
+		conn = guarded.HalfCloseConn
 	}
 	return context.WithValue(ctx, connKey{}, conn)
 }
@@ -147,7 +147,7 @@ func rejectExcessConns(next http.Handler) http.Handler {
 // recordConnState stores the state that the HTTP server reports for a connection.
 func recordConnState(conn net.Conn, state http.ConnState) {
 	if guarded, ok := conn.(*loopback.Conn); ok {
-		conn = guarded.Stream
+		conn = guarded.HalfCloseConn
 	}
 	if c, ok := conn.(*limitedConn); ok {
 		c.mu.Lock()
@@ -167,7 +167,7 @@ func (c *limitedConn) isNewOrActive() bool {
 // rawConn returns the underlying UNIX or TCP connection, so that io.Copy can use splice(2).
 func rawConn(c net.Conn) net.Conn {
 	if guarded, ok := c.(*loopback.Conn); ok {
-		c = guarded.Stream
+		c = guarded.HalfCloseConn
 	}
 	if s, ok := c.(*limitedConn); ok {
 		return s.socketConn

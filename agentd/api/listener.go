@@ -37,7 +37,7 @@ func Listen(path string, inherited HandoverFiles) (*Listener, error) {
 
 	st, err := os.Lstat(path)
 	exists := err == nil && st.Mode()&fs.ModeSocket != 0
-	l := &Listener{isTrustedPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.IsTrustedPeer(u) }}
+	l := &Listener{isTrustedPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.PeerIsSelfOrRoot(u) }}
 	if kept, ok := inherited.takeListener().(*net.UnixListener); ok && exists {
 		kept.SetUnlinkOnClose(true)
 		return l.init(kept, inherited.takeConns()), nil
@@ -178,7 +178,7 @@ func (l *Listener) awaitSlot() chan struct{} {
 		default:
 		}
 
-		if l.unauthenticated.MakeRoom() {
+		if l.unauthenticated.CloseOldest() {
 			continue
 		}
 

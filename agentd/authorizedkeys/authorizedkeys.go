@@ -45,7 +45,7 @@ func AdjustListForSudo(data string, list signerfile.TeamList) signerfile.TeamLis
 
 // IsReachedViaSudo reports whether users reach the agent in "data" through sudo.
 func IsReachedViaSudo(data string) bool {
-	_, err := os.Lstat(filepath.Join(data, agentpath.SudoFile))
+	_, err := os.Lstat(filepath.Join(data, agentpath.SudoAccessMarkerFile))
 	return err == nil
 }
 

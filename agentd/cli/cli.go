@@ -29,7 +29,7 @@ func Main(args []string, std command.IO, version string) int {
 func App(version string) *command.App {
 	return &command.App{
 		Name: "agentd", Summary: "connect this machine to its plane, and let users run commands on it", Version: version, Examples: examples,
-		Flags: new(globalOptions).flags(),
+		GlobalFlags: new(globalOptions).flags(),
 		WrapRun: func(ctx context.Context, _ *command.Call, run func(context.Context) error) error {
 			inheritedfd.CloseOnExec() // enroll, start and other commands leave processes in the background
 			return run(ctx)

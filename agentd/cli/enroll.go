@@ -76,7 +76,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.planeURL, "plane", "", "the plane's `URL`"),
 			command.String(&opts.caPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
 			command.String(&opts.artifactSignersFile, "artifact-signers", "",
-				"`FILE` with the public keys that verify artifacts").SetAnywhere(&opts.artifactSignersSet),
+				"`FILE` with the public keys that verify artifacts").TrackSet(&opts.artifactSignersSet),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
 			command.String(&opts.initialSignersFile, "initial-signers", "",
 				"like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
@@ -375,7 +375,7 @@ func (e *enrollment) readGateToken() (*wire.CredentialGate, error) {
 		return nil, nil
 	}
 
-	b, err := durable.ReadSecret(file, 4<<10)
+	b, err := durable.ReadUserSecretFile(file, 4<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}

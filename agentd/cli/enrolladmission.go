@@ -29,10 +29,10 @@ func (e *enrollment) readAdmission() error {
 		return nil
 	}
 
-	b, err := durable.ReadSecret(file, join.MaxAdmission)
+	b, err := durable.ReadUserSecretFile(file, join.MaxAdmission)
 	isExposed := errors.Is(err, durable.ErrNotPrivate)
 	if isExposed { // joining spends the secret, whereas refusing would leave it valid (R1)
-		b, err = durable.ReadAnyMode(file, join.MaxAdmission)
+		b, err = durable.ReadOwnedAnyMode(file, join.MaxAdmission)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot read the admission file: %w", err)

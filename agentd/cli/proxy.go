@@ -116,7 +116,7 @@ func (p proxyPlan) effectiveSetting() *proxy.Setting {
 // withProxyHint adds a hint about proxies if err reports that the plane is unreachable.
 func (p proxyPlan) withProxyHint(err error) error {
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.Unreachable || p.isExplicit {
+	if f == nil || f.ExitStatus != fault.Unreachable || p.isExplicit {
 		return err
 	}
 	if f.Hint != "" && p.effectiveSetting().Address() == "" {

@@ -119,7 +119,7 @@ func runAgent(ctx context.Context, c *command.Call, opts runOptions, version str
 	case err == nil:
 		crashguard.RecordCleanExit(d.Data)
 		if rec != nil && rec.Manager == "launchd" && !stopfile.StopLatch(d).IsSet() {
-			return &command.Exit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
+			return &command.SilentExit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
 		}
 	case errors.Is(err, agent.ErrReexec):
 		crashguard.ResetCrashCount(d.Data)

@@ -77,7 +77,7 @@ func listSigners(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 }
 
 func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	text, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
+	text, err := io.ReadAll(io.LimitReader(c.InterruptibleStdin(), maxKeyFile+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot read the public keys: %w", err)

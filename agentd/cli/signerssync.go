@@ -46,7 +46,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return err
 	}
 
-	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxTeamText+1))
+	text, err := io.ReadAll(io.LimitReader(c.InterruptibleStdin(), signerfile.MaxTeamText+1))
 	if err != nil {
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}

@@ -21,7 +21,7 @@ func TestHintForFormerKeyDoesNotLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for marker, want := range map[string]string{"other": "--authorized-keys", agentpath.SudoFile: "yourself"} {
+	for marker, want := range map[string]string{"other": "--authorized-keys", agentpath.SudoAccessMarkerFile: "yourself"} {
 		data := t.TempDir()
 		path := filepath.Join(data, "authorized_keys")
 		if err := errors.Join(os.WriteFile(path, ssh.MarshalAuthorizedKey(key), 0o600), os.WriteFile(filepath.Join(data, marker), nil, 0o600)); err != nil {

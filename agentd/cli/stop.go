@@ -211,7 +211,7 @@ func serviceStartArgv(ctx context.Context, d agentpath.Dirs) []string {
 // startService runs the service's start command.
 func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error {
 	argv := serviceStartArgv(ctx, d)
-	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, agentpath.LatchFile))
+	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, agentpath.StopLatchFile))
 	if len(argv) == 0 {
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
 			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)

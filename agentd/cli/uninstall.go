@@ -159,7 +159,7 @@ func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Ca
 // isOrderUnreported reports whether the session belongs to an order whose result has not reached the
 // plane yet.
 func isOrderUnreported(d agentpath.Dirs, session string) bool {
-	j, _, err := order.Open(readOnlyJournal{order.DiskFile(filepath.Join(d.Data, agentpath.OrdersFile))})
+	j, _, err := order.Open(readOnlyJournal{order.DiskFile(filepath.Join(d.Data, agentpath.OrderJournalFile))})
 	if err != nil {
 		return false
 	}

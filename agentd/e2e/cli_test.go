@@ -96,7 +96,7 @@ func (cliTarget) ID() string   { return "m_x" }
 func (cliTarget) Name() string { return "box" }
 func (cliTarget) Close() error { return nil }
 
-func (t cliTarget) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
+func (t cliTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.AgentStatus, error) {
 	out, errOut, exit := t.agentd("", verb, "--json")
 	if exit != 0 {
 		return nil, fault.New(fault.Failure, "x", "%s", errOut)
@@ -178,7 +178,7 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 
 	var said output
 	exit := app.Main([]string{"fleet", "exec", "box", "--", "sh", "-c", "trap '' INT; exec cat /dev/zero"},
-		command.IO{Stdin: strings.NewReader(""), Stdout: full, Stderr: &said, Notify: notify, Getenv: func(string) string { return "" }})
+		command.IO{Stdin: strings.NewReader(""), Stdout: full, Stderr: &said, NotifySignals: notify, Getenv: func(string) string { return "" }})
 	if exit != fault.Interrupted || !strings.Contains(said.String(), "the session is still running") {
 		t.Errorf("exit %d: %s", exit, said.String())
 	}

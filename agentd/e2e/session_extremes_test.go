@@ -259,7 +259,7 @@ func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
 			switch f := fault.Of(err); {
 			case err == nil:
 				began.Add(1)
-			case f.Exit == fault.Refused && strings.Contains(f.Msg, "too many running sessions"):
+			case f.ExitStatus == fault.Refused && strings.Contains(f.Msg, "too many running sessions"):
 				refused.Add(1)
 			default:
 				t.Errorf("%v (%s)", err, f.Code)

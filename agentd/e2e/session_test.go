@@ -203,7 +203,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 		t.Fatalf(`Create: got %+v, want State = wire.SessionRunning, PID other than 0 and Argv0 = "sh"`, s)
 	}
 
-	if _, err := c.Signal(ctx(t), s.ID, "NOSUCH"); fault.Of(err).Exit != fault.Usage {
+	if _, err := c.Signal(ctx(t), s.ID, "NOSUCH"); fault.Of(err).ExitStatus != fault.Usage {
 		t.Fatalf("err = %v", err)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "KILL"); err != nil {
@@ -220,7 +220,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 		return err != nil && fault.Of(err).Code == wire.CodeConflict
 	})
 
-	if _, err := c.Session(ctx(t), "s_aaaaaaaaaa"); fault.Of(err).Exit != fault.NotFound {
+	if _, err := c.Session(ctx(t), "s_aaaaaaaaaa"); fault.Of(err).ExitStatus != fault.NotFound {
 		t.Fatalf("err = %v", err)
 	}
 }
@@ -395,7 +395,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	m.start()
 
 	_, err = c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
-	if f := fault.Of(err); f.Code != wire.CodeDraining || f.Exit != fault.Refused || f.Hint == "" {
+	if f := fault.Of(err); f.Code != wire.CodeDraining || f.ExitStatus != fault.Refused || f.Hint == "" {
 		t.Fatalf("err = %v", err)
 	}
 
@@ -425,7 +425,7 @@ func TestLargeEnvironment(t *testing.T) {
 	}
 
 	env["MORE"] = strings.Repeat("<", 100_000)
-	if _, err := m.client().Create(ctx(t), req); fault.Of(err) == nil || fault.Of(err).Exit != fault.Usage {
+	if _, err := m.client().Create(ctx(t), req); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Usage {
 		t.Errorf("environment of more than 1 MiB: %v", err)
 	}
 }
@@ -442,7 +442,7 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 		{Argv: []string{"true"}, Spool: &wire.SpoolPolicy{Policy: "forget"}}, {Argv: []string{"true"}, PTY: &wire.PTY{Term: "../x"}},
 		{Argv: []string{"true", strings.Repeat("x", 2<<20)}},
 	} {
-		if _, err := c.Create(ctx(t), req); fault.Of(err).Exit != fault.Usage {
+		if _, err := c.Create(ctx(t), req); fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%.60v: err = %v", req, err)
 		}
 	}

@@ -152,7 +152,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 		}
 		return nil
 	})
-	if fault.Of(err).Exit != fault.Unreachable {
+	if fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Errorf("Watch: got %v, want exit fault.Unreachable", err)
 	}
 }

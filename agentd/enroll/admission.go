@@ -81,7 +81,7 @@ func explainPermanentFailure(failure error, file *join.Admission) error {
 		return nil
 	}
 
-	rebuilt := "if you rebuilt this host: " + printable.Shell("fleet", "admit", file.Name, "--replace")
+	rebuilt := "if you rebuilt this host: " + printable.ShellCommand("fleet", "admit", file.Name, "--replace")
 	switch {
 	case r.Code == wire.CodeBehind:
 		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).

@@ -286,7 +286,7 @@ func EnsureInstallationID(data string) (secret.Text, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		var id [16]byte
 		rand.Read(id[:])
-		if err := durable.CreateFile(path, []byte(hex.EncodeToString(id[:])+"\n"), 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
+		if err := durable.WriteNewFile(path, []byte(hex.EncodeToString(id[:])+"\n"), 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
 			return secret.Text{}, fmt.Errorf("cannot write the installation ID: %w", err)
 		}
 		b, err = durable.ReadPrivate(path, 4096)

@@ -114,7 +114,7 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			_, _, err := await(t.Context(), &fakePlane{polls: c.polls})
-			if f := fault.Of(err); f == nil || f.Exit != c.exit || !strings.Contains(f.Msg, c.want) {
+			if f := fault.Of(err); f == nil || f.ExitStatus != c.exit || !strings.Contains(f.Msg, c.want) {
 				t.Errorf("%s: await: got %v, want a fault with exit %v and message containing %q", name, err, c.exit, c.want)
 			}
 

@@ -59,7 +59,7 @@ func (c ImageEnrollment) credentialFile() string { return filepath.Join(c.FirstB
 // EnsureRequestSecret returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
 // machine still joins if it was off when somebody approved it.
 func (c ImageEnrollment) EnsureRequestSecret() (secret.Text, error) {
-	err := durable.CreateFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
+	err := durable.WriteNewFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
 	}
@@ -162,7 +162,7 @@ func refusalCode(err error) string {
 // removeKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrKeysTaken again.
 func (c ImageEnrollment) removeKeys() error {
 	data := func(name string) string { return filepath.Join(c.DataDir, name) }
-	for _, file := range []string{data(agentpath.OrdersNoteFile), data(agentpath.OrdersFile), data(agentpath.SigningKeyFile),
+	for _, file := range []string{data(agentpath.JournalPublicKeyFile), data(agentpath.OrderJournalFile), data(agentpath.SigningKeyFile),
 		c.credentialFile(), data(agentpath.InstallationFile), c.approvalFile()} {
 		if err := durable.Remove(file); err != nil {
 			return err

@@ -32,7 +32,7 @@ func readCustom(dir string) (facts map[string]string, ignored []string) {
 	}
 
 	for _, name := range names {
-		if strings.HasPrefix(name, ".") || textfile.IsBackupName(name) {
+		if strings.HasPrefix(name, ".") || textfile.IsBackupOrDisabledName(name) {
 			continue
 		}
 		path := filepath.Join(dir, name)

@@ -405,7 +405,7 @@ func (f *Files) removeTree(name string) error {
 	}
 	defer parent.Close()
 	err = rmtree.RemoveIn(parent, base, name)
-	if mounted := new(rmtree.MountError); errors.As(err, &mounted) {
+	if mounted := new(rmtree.SkippedMountsError); errors.As(err, &mounted) {
 		return wire.NewRefusal(wire.CodeConflict, "%v", mounted)
 	}
 	return err

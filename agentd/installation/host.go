@@ -20,13 +20,13 @@ const surveyTimeout = 20 * time.Second
 
 func thisHost() agentpath.Host {
 	name, _ := os.Hostname() // on failure, the OS machine ID alone identifies the host
-	return agentpath.Host{MachineDigest: agentpath.MachineDigest(osMachineID()), Name: name}
+	return agentpath.Host{OSMachineIDDigest: agentpath.OSMachineIDDigest(osMachineID()), Name: name}
 }
 
 // surveySiblings describes the installations found in the parent directory of `data`.
 func surveySiblings(data string) (agentpath.Survey, error) {
 	parent := filepath.Dir(data)
-	computed := filepath.Join(parent, thisHost().MachineDigest)
+	computed := filepath.Join(parent, thisHost().OSMachineIDDigest)
 	if belongsToThisHost(computed) {
 		return agentpath.Survey{{DataDir: computed}}, nil
 	}
@@ -39,7 +39,7 @@ func surveySiblings(data string) (agentpath.Survey, error) {
 // belongsToThisHost reports whether `data` holds an installation that last ran on this host, or that has no recorded
 // host.
 func belongsToThisHost(data string) bool {
-	last, err := os.ReadFile(filepath.Join(data, agentpath.HostFile))
+	last, err := os.ReadFile(filepath.Join(data, agentpath.LastHostFile))
 	return (err != nil || bytes.Equal(last, thisHost().FileContent())) && exists(filepath.Join(data, agentpath.InstallationFile))
 }
 
@@ -82,13 +82,13 @@ func BelongsToOtherHost(data string) (bool, error) {
 	}
 
 	s, err := surveySiblings(data)
-	if err != nil || s.RunningDataDir(thisHost()) != data {
+	if err != nil || s.RunnableDataDir(thisHost()) != data {
 		return err == nil, err
 	}
 
 	// Another host seems to hold the lock, but it may be this host under a former hostname. Return an error instead
 	// of reporting the installation as foreign, so that the service manager tries again.
-	if rival := s.ConflictingHost(thisHost(), data); rival != "" {
+	if rival := s.OtherHostRunning(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the installation is locked by host %s, which has the same OS machine ID as this host (data directory: %s)", rival, data)
 	}
 
@@ -97,7 +97,7 @@ func BelongsToOtherHost(data string) (bool, error) {
 
 // ClaimForThisHost records that the installation in `data` belongs to this host.
 func ClaimForThisHost(data string) error {
-	file, line := filepath.Join(data, agentpath.HostFile), thisHost().FileContent()
+	file, line := filepath.Join(data, agentpath.LastHostFile), thisHost().FileContent()
 	if have, _ := os.ReadFile(file); !agentpath.IsPerHostDir(data) || bytes.Equal(have, line) {
 		return nil
 	}
@@ -119,7 +119,7 @@ func AdoptFromOtherHost(data string) error {
 	if own := s.DataDirOf(thisHost()); own != "" && own != data {
 		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
-	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.DataDir == data && c.RunsElsewhere }) {
+	if slices.ContainsFunc(s, func(c agentpath.FoundInstallation) bool { return c.DataDir == data && c.RunsElsewhere }) {
 		return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host", data)
 	}
 
@@ -128,7 +128,7 @@ func AdoptFromOtherHost(data string) error {
 
 // MarkHomeShared records that the installation in `data` shares its home directory with another host.
 func MarkHomeShared(data string) error {
-	return os.WriteFile(filepath.Join(data, agentpath.SharedFile), nil, 0o600)
+	return os.WriteFile(filepath.Join(data, agentpath.SharedHomeMarkerFile), nil, 0o600)
 }
 
 // ProgramDataDir returns the data directory that contains the running executable, or "" if there is none.

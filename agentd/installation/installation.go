@@ -24,13 +24,13 @@ import (
 // LocalPathFacts returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
 func LocalPathFacts(a account.Account, getenv func(string) string) agentpath.Facts {
 	f := agentpath.Facts{
-		Scope:     agentpath.ScopeUser,
-		OS:        runtime.GOOS,
-		Account:   a.Name,
-		UID:       a.UID,
-		Home:      a.Home,
-		DataHome:  getenv("XDG_DATA_HOME"),
-		MachineID: osMachineID(),
+		Scope:       agentpath.ScopeUser,
+		OS:          runtime.GOOS,
+		Account:     a.Name,
+		UID:         a.UID,
+		Home:        a.Home,
+		DataHome:    getenv("XDG_DATA_HOME"),
+		OSMachineID: osMachineID(),
 	}
 
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
@@ -154,10 +154,10 @@ func PrepareRuntimeDir(run string) error {
 	return CheckPrivate(run)
 }
 
-// PrepareFallbackRuntimeDir returns the directory agentpath.Dirs.FallbackDir, ready for use. It fails if the directory is not
+// PrepareFallbackRuntimeDir returns the directory agentpath.Dirs.FallbackWriteDir, ready for use. It fails if the directory is not
 // private.
 func PrepareFallbackRuntimeDir(d agentpath.Dirs) (string, error) {
-	dir := d.FallbackDir(runtime.GOOS)
+	dir := d.FallbackWriteDir(runtime.GOOS)
 	if dir != d.Runtime {
 		os.Mkdir(dir, 0o700) // ignore the error: dir may exist already, and CheckPrivate fails if it is unusable
 	}

@@ -24,7 +24,7 @@ func addEnvironmentD(env []string, dirs ...string) []string {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if text, err := textfile.ReadFile(files[name], maxEnv); err == nil {
+		if text, err := textfile.ReadDecoded(files[name], maxEnv); err == nil {
 			env = addAssignments(env, string(text))
 		}
 	}

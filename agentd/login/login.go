@@ -125,12 +125,12 @@ func Save(data string, l *wire.SSHLogin) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(data, agentpath.LoginFile), append(b, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(data, agentpath.LoginEnvFile), append(b, '\n'), 0o600)
 }
 
 // Load returns the login settings saved by Save, or nil if none were saved.
 func Load(data string) (*wire.SSHLogin, error) {
-	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.LoginFile), 8*maxEnv)
+	b, err := durable.ReadPrivate(filepath.Join(data, agentpath.LoginEnvFile), 8*maxEnv)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -140,7 +140,7 @@ func Load(data string) (*wire.SSHLogin, error) {
 
 	var l wire.SSHLogin
 	if json.Unmarshal(b, &l) != nil || Validate(&l) != nil {
-		return nil, fmt.Errorf("%s is damaged", agentpath.LoginFile)
+		return nil, fmt.Errorf("%s is damaged", agentpath.LoginEnvFile)
 	}
 	if hasFirstBootUmask(&l, os.Geteuid()) {
 		l.Umask = defaultUmask(readSystemFile(loginDefsFile))

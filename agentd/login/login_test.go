@@ -65,7 +65,7 @@ func TestKeptLoginHasEveryByte(t *testing.T) {
 	if got, err := Load(dir); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, agentpath.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, agentpath.LoginEnvFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 

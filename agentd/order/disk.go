@@ -12,6 +12,6 @@ const maxFile = 16 << 20
 type DiskFile string
 
 func (d DiskFile) Read() ([]byte, error)                 { return durable.ReadPrivate(string(d), maxFile) }
-func (d DiskFile) Create(data []byte) error              { return durable.CreateFile(string(d), data, 0o600) }
+func (d DiskFile) Create(data []byte) error              { return durable.WriteNewFile(string(d), data, 0o600) }
 func (d DiskFile) Replace(data []byte) error             { return durable.WriteFile(string(d), data, 0o600) }
 func (d DiskFile) ReplaceUsingReserve(data []byte) error { return reserve.WriteFile(string(d), data) }

@@ -102,16 +102,16 @@ func run(o options, version string, builtIn BuiltInProbes, stdout, stderr io.Wri
 		return err
 	}
 
-	if !plugin.FitsSocketBase(runBase) {
+	if !plugin.FitsSocketPathLimit(runBase) {
 		runBase = "/tmp/fleet-probes-" + strconv.Itoa(os.Geteuid())
 		defer os.Remove(runBase) // fails harmlessly if another process still has files there
 	}
 
-	c := plugin.ForMachine(exe, runBase)
-	c.Version = version
-	c.CacheDir = filepath.Join(o.dataDir, plugin.CacheDirName)
+	c := plugin.MachineCatalog(exe, runBase)
+	c.FleetVersion = version
+	c.VerifiedCopyDir = filepath.Join(o.dataDir, plugin.CacheDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
-	c.Stderr = plugin.StderrLog{DataDir: o.dataDir}
+	c.PluginStderr = plugin.StderrLog{AgentDataDir: o.dataDir}
 
 	doc, err := RunProbes(ctx, c, builtIn, &localhost.Host{HostFacts: facts}, o.probeTimeout)
 	if err != nil {
@@ -156,7 +156,7 @@ func gatherFacts(data string) (sdk.Facts, string, error) {
 	}
 
 	var known wire.AgentFacts
-	if err := readDocument(filepath.Join(data, agentpath.FactsFile), wire.SchemaAgentFacts, &known.Schema, &known); err != nil {
+	if err := readDocument(filepath.Join(data, agentpath.ProbeFactsFile), wire.SchemaAgentFacts, &known.Schema, &known); err != nil {
 		return f, "", err
 	}
 
@@ -238,12 +238,12 @@ func RunProbes(ctx context.Context, c *plugin.Catalog, builtIn BuiltInProbes, h 
 
 // runProbe runs a probe. builtIn is this program's probe of the same name, or nil. If the plugin is a link to this program,
 // the probe runs in this process, because a second process would cost several times as much as the probe.
-func runProbe(ctx context.Context, c *plugin.Catalog, f plugin.Found, builtIn sdk.Probe, h sdk.Host, probeTimeout time.Duration) ([]sdk.Finding, error) {
+func runProbe(ctx context.Context, c *plugin.Catalog, f plugin.Candidate, builtIn sdk.Probe, h sdk.Host, probeTimeout time.Duration) ([]sdk.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	if builtIn != nil && f.State == plugin.StateTaken && isThisProgram(f.Path) {
-		if err := c.Verify(f); err != nil {
+		if err := c.VerifyHash(f); err != nil {
 			return nil, err
 		}
 		return runBuiltIn(ctx, builtIn, h)

@@ -31,7 +31,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 		"removed":    {[]wire.Signer{other}, "unrelated", wire.ExitRelayUntrusted},
 		"restricted": {[]wire.Signer{other, restricted}, "unrelated", wire.ExitRelayUntrusted},
 		"turned off": {[]wire.Signer{other, key}, agentpath.NoRelaysFile, wire.ExitRelayStopped},
-		"stopped":    {[]wire.Signer{other, key}, agentpath.LatchFile, wire.ExitRelayStopped},
+		"stopped":    {[]wire.Signer{other, key}, agentpath.StopLatchFile, wire.ExitRelayStopped},
 	} {
 		data := t.TempDir()
 		_, err := signers.AddOrUpdate(data, c.keys, signers.LocalChangeNumber)

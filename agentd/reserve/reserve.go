@@ -41,7 +41,7 @@ const (
 // Fill replaces the missing slots. "largest" is the size in bytes of the largest file that may need the reserve. Fill
 // writes nothing if the reserve is complete. Only one goroutine of one process may call it.
 func Fill(data string, largest int64) error {
-	dir := filepath.Join(data, agentpath.ReserveDir)
+	dir := filepath.Join(data, agentpath.DiskReserveDir)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -84,7 +84,7 @@ func isSlot(entry fs.DirEntry) bool {
 // canSpareSlot reports whether the disk can spare a slot.
 func canSpareSlot(dir string) bool {
 	disk, err := diskspace.Of(dir)
-	return err == nil && !disk.HasFewerBytes(minFreeBytes) && !disk.HasFewerInodes(minFreeInodes)
+	return err == nil && !disk.FreeBytesBelow(minFreeBytes) && !disk.FreeInodesBelow(minFreeInodes)
 }
 
 func addSlot(dir, name string) error {
@@ -120,7 +120,7 @@ func retryWithSlots(data string, write func() error, use func(slot string) bool)
 		return err
 	}
 
-	dir := filepath.Join(data, agentpath.ReserveDir)
+	dir := filepath.Join(data, agentpath.DiskReserveDir)
 	entries, _ := os.ReadDir(dir) // without a reserve, the disk is simply full
 	for _, entry := range entries {
 		own := filepath.Join(dir, "used-"+rand.Text())

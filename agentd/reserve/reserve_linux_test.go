@@ -61,7 +61,7 @@ func (d *disk) writes(content []byte) {
 }
 
 func (d *disk) slots() int {
-	entries, err := os.ReadDir(filepath.Join(d.dir, agentpath.ReserveDir))
+	entries, err := os.ReadDir(filepath.Join(d.dir, agentpath.DiskReserveDir))
 	d.must(err)
 	return len(entries)
 }
@@ -114,7 +114,7 @@ func TestFillWaitsForRoom(t *testing.T) {
 	}
 
 	d.must(os.Remove(filepath.Join(d.dir, "log")))
-	d.must(os.WriteFile(filepath.Join(d.dir, agentpath.ReserveDir, "used-before-a-crash"), nil, 0o600))
+	d.must(os.WriteFile(filepath.Join(d.dir, agentpath.DiskReserveDir, "used-before-a-crash"), nil, 0o600))
 	if d.must(Fill(d.dir, 0)); d.slots() != minSlots {
 		t.Errorf("a disk with room has %d slots", d.slots())
 	}

@@ -153,7 +153,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 
 	for slots := make(chan struct{}, maxPendingConns); ; {
 		slots <- struct{}{}
-		conn, ok := socket.Accept(l.socket)
+		conn, ok := socket.AcceptWithRetry(l.socket)
 		if !ok {
 			return
 		}
@@ -168,7 +168,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 
 // offerToClient tells the client about an incoming connection, and reports whether the client took it.
 func (l *Listener) offerToClient(ctx context.Context, client, conn net.Conn) bool {
-	if unix, ok := conn.(*net.UnixConn); ok && !socket.IsTrustedPeer(unix) {
+	if unix, ok := conn.(*net.UnixConn); ok && !socket.PeerIsSelfOrRoot(unix) {
 		return false
 	}
 

@@ -341,6 +341,6 @@ func DataDirEnv(data string) []string {
 	return []string{
 		"FLEET_AGENTD=" + filepath.Join(data, agentpath.CurrentLink, "agentd"),
 		"FLEET_FACTS=" + filepath.Join(data, agentpath.FactsDir),
-		"FLEET_CHECKS=" + filepath.Join(data, agentpath.ChecksDir),
+		"FLEET_CHECKS=" + filepath.Join(data, agentpath.HealthChecksDir),
 	}
 }

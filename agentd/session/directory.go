@@ -18,7 +18,7 @@ import (
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
-// in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.FallbackDir. A session
+// in the data directory, it is created in the "reserve", a subdirectory of agentpath.Dirs.FallbackWriteDir. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
 	fallbackOutputLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
@@ -34,7 +34,7 @@ func (m *Manager) Dirs() agentpath.Dirs {
 	return agentpath.Dirs{Data: filepath.Dir(m.SessionsDir), Runtime: m.RuntimeDir}
 }
 
-func (m *Manager) fallbackDir() string { return m.Dirs().FallbackDir(runtime.GOOS) }
+func (m *Manager) fallbackDir() string { return m.Dirs().FallbackWriteDir(runtime.GOOS) }
 
 func (m *Manager) fallbackSessionsDir() string { return filepath.Join(m.fallbackDir(), "reserve") }
 
@@ -138,7 +138,7 @@ func (m *Manager) makeDirInFallback(r record) (dir string, ok bool) {
 // isNearlyFull reports whether a file system has too little space for a session.
 func isNearlyFull(dir string) bool {
 	disk, _ := diskspace.Of(dir) // an unknown disk has no limit
-	return disk.HasFewerBytes(neededBytes) || disk.HasFewerInodes(neededInodes)
+	return disk.FreeBytesBelow(neededBytes) || disk.FreeInodesBelow(neededInodes)
 }
 
 func (m *Manager) makeDirIn(parent string, r record) (string, error) {

@@ -53,7 +53,7 @@ func (m *Manager) UnusableBlocker() *wire.Blocker {
 			f.Remedy = shim.TaskLimitHint
 		}
 		if fapolicyd.IsRunning() && fapolicyd.MayHaveCaused(f.Detail) {
-			f.Remedy = fapolicyd.Hint(filepath.Dir(m.SessionsDir))
+			f.Remedy = fapolicyd.AllowDirHint(filepath.Dir(m.SessionsDir))
 		}
 		return f
 	}

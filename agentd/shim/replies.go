@@ -139,7 +139,7 @@ func (f *duplicateReplyFilter) filter(input []byte) []byte {
 	return input
 }
 
-// matchPendingQuery resolves the oldest query that the start of the input answers. See ansi.Query.MatchReply for the results.
+// matchPendingQuery resolves the oldest query that the start of the input answers. See ansi.TerminalQuery.MatchReply for the results.
 func (f *duplicateReplyFilter) matchPendingQuery(input []byte) (_ *multiWindowQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
 		return nil, 0, false

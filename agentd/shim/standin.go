@@ -28,13 +28,13 @@ const (
 
 // terminalQuery is a request in the program's output that ends at an offset.
 type terminalQuery struct {
-	kind      ansi.Query
+	kind      ansi.TerminalQuery
 	endOffset int64
 }
 
 // isAlwaysAnswered reports whether every terminal answers q, so that programs wait for the reply.
 func (q terminalQuery) isAlwaysAnswered() bool {
-	return q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != ""
+	return q.kind == ansi.CursorQuery || q.kind.VT100Reply() != ""
 }
 
 // syntheticReply is input for the program: `text`, or else the cursor's position after the output up to `cursorAtOutputOffset`.
@@ -132,7 +132,7 @@ func (s *session) answerOrDelegateQuery(q terminalQuery) {
 
 	st := &s.terminalStandIn
 	switch {
-	case q.kind == ansi.FocusQuery:
+	case q.kind == ansi.EnableFocusReports:
 		if !st.hasUser {
 			st.tryQueueReply(syntheticReply{text: ansi.FocusOut})
 		}
@@ -144,7 +144,7 @@ func (s *session) answerOrDelegateQuery(q terminalQuery) {
 				c.nc.Close()
 			}
 		}
-		st.tryQueueReply(syntheticReply{q.kind.FixedAnswer(), q.endOffset})
+		st.tryQueueReply(syntheticReply{q.kind.VT100Reply(), q.endOffset})
 	}
 }
 

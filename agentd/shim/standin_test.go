@@ -153,14 +153,14 @@ func TestShortSessionStartsAtTopOfWindow(t *testing.T) {
 		defer nc.Close()
 
 		window := ansi.NewScreen(24, 80)
-		window.Scan([]byte("local text\r\n$ fleet attach box\r\n"))
+		window.FeedOutput([]byte("local text\r\n$ fleet attach box\r\n"))
 		for kind, payload, err := r.Next(); err == nil && kind != frame.Skip; kind, payload, err = r.Next() {
 			if kind == frame.Transcript {
-				window.Scan(payload)
+				window.FeedOutput(payload)
 			}
 		}
 
-		window.Scan([]byte("y\x1b[HPull?"))
+		window.FeedOutput([]byte("y\x1b[HPull?"))
 		if got, want := string(window.PlainText()), "local text\n$ fleet attach box\nPull?\n> y\n"; got != want {
 			x.t.Errorf("the window shows %q, want %q", got, want)
 		}

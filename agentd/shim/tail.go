@@ -54,7 +54,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	if c.session.terminal != nil {
 		start := c.session.terminal.oldestTailCheckpoint()
 		skip.To = start.offset
-		skip.Modes = string(start.modes.SetSequences())
+		skip.Modes = string(start.modes.RestoreSequences())
 	} else {
 		skip.To = nextSafeStartOffset(c.session.spool.Cursor(end - tailSize))
 	}

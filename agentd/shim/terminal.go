@@ -70,7 +70,7 @@ func (t *terminal) scanOutput(record []byte) []terminalQuery {
 	defer t.mu.Unlock()
 
 	title := t.escapeTracker.Title
-	if t.escapeTracker.Alert == "" {
+	if t.escapeTracker.LastAlert == "" {
 		t.alertedAt = time.Now()
 	}
 
@@ -96,7 +96,7 @@ func (t *terminal) scanOutput(record []byte) []terminalQuery {
 		t.titleProcessGroup = t.foregroundGroup()
 	}
 	if time.Since(t.lastKeystrokeAt) < alertSeenWindow {
-		t.escapeTracker.Alert = ""
+		t.escapeTracker.LastAlert = ""
 	}
 
 	asked := t.scannedQueries
@@ -105,11 +105,11 @@ func (t *terminal) scanOutput(record []byte) []terminalQuery {
 }
 
 func (t *terminal) feedTracker(output []byte) {
-	t.escapeTracker.Scan(output)
+	t.escapeTracker.FeedOutput(output)
 	t.scannedOffset += int64(len(output))
 }
 
-func (t *terminal) recordQuery(kind ansi.Query, end int) {
+func (t *terminal) recordQuery(kind ansi.TerminalQuery, end int) {
 	if len(t.scannedQueries) < maxOwedReplies {
 		t.scannedQueries = append(t.scannedQueries, terminalQuery{kind, t.scannedOffset + int64(end)})
 	}
@@ -164,7 +164,7 @@ func (t *terminal) recordTypingAndResize(input []byte, window windowSize) {
 	t.resize(window)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.escapeTracker.Alert = ""
+	t.escapeTracker.LastAlert = ""
 	t.lastKeystrokeAt = time.Now()
 }
 
@@ -229,7 +229,7 @@ func (t *terminal) foregroundStatus() (status wire.SessionStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	status.Alert = t.escapeTracker.Alert
+	status.Alert = t.escapeTracker.LastAlert
 	if status.Alert != "" {
 		status.WaitingS = time.Since(t.alertedAt).Seconds()
 	}

@@ -76,8 +76,8 @@ func TestTranscriptOfFloodStartsAtMark(t *testing.T) {
 	r.print("first\r\n\x1b[?1049h", true)
 	r.print("\x1b[?1049l"+strings.Repeat("noise\r\n", maxTranscriptScan/7+1)+"last", false)
 	got := r.transcript()
-	if !strings.HasSuffix(string(got.Repaint()), "noise\r\nlast") || !got.isTruncated() {
-		t.Errorf("truncated %t, repaint of %d bytes", got.isTruncated(), len(got.Repaint()))
+	if !strings.HasSuffix(string(got.RenderInline()), "noise\r\nlast") || !got.isTruncated() {
+		t.Errorf("truncated %t, repaint of %d bytes", got.isTruncated(), len(got.RenderInline()))
 	}
 }
 
@@ -120,7 +120,7 @@ func BenchmarkLongestTranscript(b *testing.B) {
 			r := newRecording(b)
 			r.print(output, false)
 			for b.Loop() {
-				r.transcript().Repaint()
+				r.transcript().RenderInline()
 			}
 		})
 	}

@@ -39,7 +39,7 @@ func chainStoredAfter(data string, number ChangeNumber) bool {
 
 // readStagedLists returns the lists that steps have brought, or nil.
 func readStagedLists(data string) *teamlist.StagedLists {
-	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
+	text, _ := durable.ReadPrivate(filepath.Join(data, agentpath.StagedTeamListsFile), teamlist.MaxUpdate) // the steps can be repeated
 	return teamlist.LoadStaged(text)
 }
 
@@ -48,7 +48,7 @@ func storeStaged(data string, staged *teamlist.StagedLists) error {
 	if staged == nil {
 		return nil
 	}
-	if err := reserve.WriteFile(filepath.Join(data, agentpath.TeamStagedFile), staged.Format()); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, agentpath.StagedTeamListsFile), staged.Format()); err != nil {
 		return fmt.Errorf("cannot store the team's member lists: %w", err)
 	}
 	return nil
@@ -83,7 +83,7 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	}
 
 	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
-		os.Remove(filepath.Join(data, agentpath.TeamStagedFile)) // a file that stays grants nothing
+		os.Remove(filepath.Join(data, agentpath.StagedTeamListsFile)) // a file that stays grants nothing
 	}
 
 	return nil

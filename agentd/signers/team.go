@@ -97,7 +97,7 @@ func AcceptTeamList(ctx context.Context, data string, sent signerfile.TeamList, 
 func lockTeam(ctx context.Context, data string) (unlock func() error, err error) {
 	var lock *os.File
 	err = reserve.RetryFreeingSlots(data, func() (err error) {
-		lock, err = os.OpenFile(filepath.Join(data, agentpath.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+		lock, err = os.OpenFile(filepath.Join(data, agentpath.TeamListNumberFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 		return err
 	})
 	if err != nil {
@@ -115,7 +115,7 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 // readTeamRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
 // removal. The record of removals still refuses a delayed order.
 func readTeamRecords(data string) (records map[string]signerfile.TeamRecord) {
-	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListFile), &records) != nil || records == nil {
+	if durable.ReadJSON(filepath.Join(data, agentpath.TeamListNumberFile), &records) != nil || records == nil {
 		return map[string]signerfile.TeamRecord{}
 	}
 	return records
@@ -128,7 +128,7 @@ func recordListNumber(data string, list signerfile.TeamList) error {
 	if err != nil {
 		return err
 	}
-	return reserve.WriteFile(filepath.Join(data, agentpath.TeamListFile), text)
+	return reserve.WriteFile(filepath.Join(data, agentpath.TeamListNumberFile), text)
 }
 
 // SyncWithTeamList gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.

@@ -93,7 +93,7 @@ func TestSyncNeverRemovesLastFullSigner(t *testing.T) { // R46
 func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 	for _, content := range []string{"", "{", "null"} {
 		m := newTeamMachine(t)
-		if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamListFile), []byte(content), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(m.data, agentpath.TeamListNumberFile), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := m.sync(m.withoutIra(2), false, LocalChangeNumber); err != nil {

@@ -98,7 +98,7 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 	slots := make(chan struct{}, maxConns)
 	for {
 		slots <- struct{}{}
-		c, ok := socket.Accept(l)
+		c, ok := socket.AcceptWithRetry(l)
 		if !ok {
 			return
 		}

@@ -3,7 +3,7 @@
 // stop file, so that the service manager does not start agentd again.
 //
 // Stop and drain must also work when the disk is full or read-only. The latch is then kept in the
-// fallback directory (agentpath.Dirs.FallbackDir), where it lasts until a reboot. Persist moves it to the data
+// fallback directory (agentpath.Dirs.FallbackWriteDir), where it lasts until a reboot. Persist moves it to the data
 // directory when the disk works again.
 //
 // The package does not know how agentd reacts to a latch.
@@ -28,13 +28,13 @@ type Latch struct {
 }
 
 // StopLatch returns the latch that keeps the agent stopped.
-func StopLatch(d agentpath.Dirs) Latch { return newLatch(d, agentpath.LatchFile, "stopped") }
+func StopLatch(d agentpath.Dirs) Latch { return newLatch(d, agentpath.StopLatchFile, "stopped") }
 
 // DrainLatch returns the latch that keeps the agent from starting sessions.
 func DrainLatch(d agentpath.Dirs) Latch { return newLatch(d, agentpath.DrainFile, "drained") }
 
 func newLatch(d agentpath.Dirs, name, stateName string) Latch {
-	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.FallbackDir(runtime.GOOS), name), stateName}
+	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.FallbackWriteDir(runtime.GOOS), name), stateName}
 }
 
 // Set turns the latch on.

@@ -35,7 +35,7 @@ func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
 	data := filepath.Join(t.TempDir(), "missing")
 	d := agentpath.Dirs{Data: data, Runtime: data + "/run"}
-	dir := d.FallbackDir(runtime.GOOS)
+	dir := d.FallbackWriteDir(runtime.GOOS)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 
 	l := StopLatch(d)

@@ -166,7 +166,7 @@ func (g *gitRunner) checkOrigin(ctx context.Context, p wire.WorkspaceRepo, at st
 		return wire.NewRefusal(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, stripURLUser(origin), p.URL).
 			WithHint(
 				"to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
-					printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
+					printable.ShellCommand("git", "-C", at, "config", "remote.origin.url", p.URL))
 	}
 
 	return nil

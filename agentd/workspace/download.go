@@ -51,7 +51,7 @@ func (g *gitRunner) cloneWithRetries(ctx context.Context, url, to string) error 
 func sshAccessHint(url, tail string) string {
 	switch {
 	case strings.Contains(tail, sshUnknownHost):
-		return "to see and confirm the server's host key, run: fleet exec -t -A MACHINE -- " + printable.Shell("git", "ls-remote", url, "HEAD")
+		return "to see and confirm the server's host key, run: fleet exec -t -A MACHINE -- " + printable.ShellCommand("git", "ls-remote", url, "HEAD")
 	case strings.Contains(tail, sshRefusedKey):
 		return "with -A, git uses the keys in your ssh-agent; list them with ssh-add -l"
 	}
@@ -128,6 +128,6 @@ func (g *gitRunner) initSubmodules(ctx context.Context, url, dir, at string) {
 	}
 	if _, err := g.output(ctx, dir, "submodule", "--quiet", "update", "--init", "--recursive"); err != nil {
 		g.addNotef("warning: submodules of %s are missing: %v\nto try again, run: fleet exec -t -A MACHINE -- %s", url, err,
-			printable.Shell("git", "-C", at, "submodule", "update", "--init", "--recursive"))
+			printable.ShellCommand("git", "-C", at, "submodule", "update", "--init", "--recursive"))
 	}
 }

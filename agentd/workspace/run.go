@@ -235,7 +235,7 @@ func scriptFailedError(what, workspace string, err error, tail string) *wire.Ref
 // withRepairHint adds the ways around a prepare script that fails, because no command with -w can repair it.
 func (r *record) withRepairHint(failure *wire.Refusal) *wire.Refusal {
 	hint := "to replace the script, run fleet workspace create again with a different --prepare; " +
-		"to open a shell without running it, run: fleet shell MACHINE --dir " + printable.Shell(r.Path)
+		"to open a shell without running it, run: fleet shell MACHINE --dir " + printable.ShellCommand(r.Path)
 	if failure.Hint != "" {
 		hint = failure.Hint + "; " + hint
 	}

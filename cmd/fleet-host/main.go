@@ -22,8 +22,8 @@ var (
 func main() {
 	widen := time.AfterFunc(20*time.Millisecond, maxprocs.UseAll)
 	std := command.OS()
-	std.HasTerminal = interrupt.HasTerminal
-	std.OnTyping = func() { // with more processors, each keystroke would wake a second thread
+	std.HasControllingTerminal = interrupt.HasTerminal
+	std.OnKeystrokeRelay = func() { // with more processors, each keystroke would wake a second thread
 		widen.Stop()
 		maxprocs.UseOne()
 	}

@@ -83,7 +83,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	case len(args) == 2 && args[1] == "--version":
 		_, err = fmt.Fprintf(stdout, "%s %s\n", firstparty.Program, version)
 	case len(args) == 3 && args[1] == "lock":
-		err = lock.Link(args[2], firstparty.Program, firstparty.Descriptions(version))
+		err = lock.LinkAndLockPlugins(args[2], firstparty.Program, firstparty.Descriptions(version))
 	}
 	if err != nil {
 		fmt.Fprintf(stderr, "fleet-plugins: %s\n", err)

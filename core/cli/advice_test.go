@@ -117,7 +117,7 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 				}
 				for _, s := range item.Steps {
 					needsSSH := containsAny(s.Command, "fleet start", "fleet install", "fleet checks") && !containsAny(s.Command, "--via-depot")
-					if s.Command != "" && s.Who == "" && (!c.may(s.Command) || needsSSH && host == "") {
+					if s.Command != "" && s.WhoToAsk == "" && (!c.may(s.Command) || needsSSH && host == "") {
 						t.Errorf("%s with the host %q cannot run: %s", name, host, s.Command)
 					}
 				}
@@ -209,7 +209,7 @@ func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
 		Machines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}},
 	}
 	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
-	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete "+troubledID {
+	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].WhoToAsk == "" || steps[2].Command != "fleet delete "+troubledID {
 		t.Error(steps)
 	}
 }
@@ -227,7 +227,7 @@ func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	}{{member, "mo", true}, {member, "pull", false}, {member, "ira", false}, {job, "pull", true}, {job, "mo", false}} {
 		f := advice.Facts{Caller: c.caller, Team: new(advice.Team), HasDepot: true}
 		f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{{Submitter: c.submitter, ID: "data", Count: 1}}}
-		isOwnRetry := func(s remedy.Step) bool { return s.Who == "" && strings.Contains(s.Command, "retry") }
+		isOwnRetry := func(s remedy.Step) bool { return s.WhoToAsk == "" && strings.Contains(s.Command, "retry") }
 		if steps := f.Items()[0].Steps; slices.ContainsFunc(steps, isOwnRetry) != c.offered {
 			t.Errorf("%s, for a batch of %s: %+v", c.caller.Name, c.submitter, steps)
 		}

@@ -17,7 +17,7 @@ func noVariables(string) string { return "" }
 
 func TestEveryCommandIsInASection(t *testing.T) {
 	for _, c := range App(noVariables, installenv.Build{}).Commands {
-		if c.Group == "" && !c.Hidden {
+		if c.HelpGroup == "" && !c.Hidden {
 			t.Errorf("add %q to a section in sections.go", c.Name)
 		}
 	}
@@ -46,7 +46,7 @@ func TestHelpListsEverydayCommandsInGroups(t *testing.T) {
 
 	for _, c := range App(noVariables, installenv.Build{}).Commands {
 		entry := "\n  " + c.Name + " "
-		if strings.Contains(short, entry) != c.Basic || strings.Contains(all, entry) == c.Hidden {
+		if strings.Contains(short, entry) != c.InShortHelp || strings.Contains(all, entry) == c.Hidden {
 			t.Errorf("%s is in the wrong list", c.Name)
 		}
 	}

@@ -18,7 +18,7 @@ type configOptions struct {
 	key string
 }
 
-// extraConfigKeys declares the configuration keys that are not global flags. factory.Settings reads their values.
+// extraConfigKeys declares the configuration keys that are not global flags. factory.EffectiveSettings reads their values.
 func extraConfigKeys() command.Flags {
 	return command.Flags{command.Int(new(int), "parallel", fanout.DefaultParallel, ""), new(attach.DetachKey).Flag()}.Hidden()
 }
@@ -34,12 +34,12 @@ fleet help environment lists the keys and variables. This command does not conta
 		Flags:      command.ListFlags().With(extraConfigKeys()...),
 		MaxArgs:    1,
 		Positional: []*string{&opts.key},
-		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return runConfig(c, opts) }),
+		Run:        factory.AdaptRun(func(_ context.Context, c *factory.Call) error { return runConfig(c, opts) }),
 	}
 }
 
 func runConfig(c *factory.Call, opts configOptions) error {
-	settings, err := factory.Settings(c, extraConfigKeys()...)
+	settings, err := factory.EffectiveSettings(c, extraConfigKeys()...)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func runConfig(c *factory.Call, opts configOptions) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: c.Factory.Dirs.ConfigFiles()}, settings)
+		return command.PrintJSONList(c.Call, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: c.Factory.Dirs.ConfigFiles()}, settings)
 	}
 	if oneKey {
 		_, err := c.Stdout.Println(settings[0].Value)
@@ -63,5 +63,5 @@ func runConfig(c *factory.Call, opts configOptions) error {
 	for _, s := range settings {
 		rows = append(rows, []string{s.Key, cmp.Or(s.Value, "-"), strings.TrimSpace(s.Source + " " + s.From)})
 	}
-	return c.Table(rows)
+	return c.PrintTable(rows)
 }

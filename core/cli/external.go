@@ -55,8 +55,8 @@ func isExternalName(name string) bool {
 }
 
 func externalCommand(name, program string) *command.Command {
-	return &command.Command{Name: name, Group: "Programs on your PATH", ArgsUsage: "…", Summary: "run " + program,
-		Run: factory.Run(func(_ context.Context, c *factory.Call) error {
+	return &command.Command{Name: name, HelpGroup: "Programs on your PATH", ArgsUsage: "…", Summary: "run " + program,
+		Run: factory.AdaptRun(func(_ context.Context, c *factory.Call) error {
 			env, err := externalEnviron(c)
 			if err == nil {
 				err = syscall.Exec(program, append([]string{"fleet-" + name}, c.Args...), env)
@@ -68,7 +68,7 @@ func externalCommand(name, program string) *command.Command {
 // externalEnviron returns the environment for an external command. Each global setting that differs from its
 // default is exported as a variable, so the same settings apply if the program calls fleet.
 func externalEnviron(c *factory.Call) ([]string, error) {
-	settings, err := factory.Settings(c)
+	settings, err := factory.EffectiveSettings(c)
 	if err != nil {
 		return nil, err
 	}

@@ -126,7 +126,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
 	})
 	if err == nil {
-		err = p.Links().Save(t.Context(), localstate.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
+		err = p.Links().Save(t.Context(), localstate.Link{MachineID: evilID, MachineName: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		"host link " + evilID + there, "update " + evilID, "rollback " + evilID, "uninstall " + evilID, "uninstall --json " + evilID,
 		"signers ls " + evilID, "signers rm " + evilID + " --key " + fingerprint, "proxy show " + evilID,
 	} {
-		app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: table}
+		app := &command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: table}
 		words := append([]string{"fleet"}, strings.Fields(line)...)
 		var out, errOut bytes.Buffer
 		exit := app.MainContext(t.Context(), words, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv})

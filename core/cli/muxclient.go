@@ -19,7 +19,7 @@ func runInMux(ctx context.Context, client reach.MuxClient, p sshconfig.UserEnv, 
 	applyMuxRules(client, all)
 	app := newApp(std.Getenv, "", all)
 	app.WrapRun = func(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-		if !muxMayRun(c.Mux(), c) { // before the mux reads a job's files, or asks the depot
+		if !muxMayRun(c.MuxPolicy(), c) { // before the mux reads a job's files, or asks the depot
 			return errDeclined
 		}
 		return teamautosave.WrapCommand(ctx, c, run)
@@ -37,31 +37,31 @@ func applyMuxRules(client reach.MuxClient, commands []*command.Command) {
 		applyMuxRules(client, cmd.Sub)
 		applyMuxRules(client, cmd.OptionalSub)
 		cmd.RunRaw = nil
-		rule, run := cmd.Mux, cmd.Run
+		rule, run := cmd.MuxPolicy, cmd.Run
 
 		cmd.Run = func(ctx context.Context, c *command.Call) error {
 			if !muxMayRun(rule, c) {
 				return errDeclined
 			}
 			if rule.CommitPoint == command.CommitOnOutput {
-				client.EnableStreaming()
+				client.EnableAutoBegin()
 			}
 			if err := run(ctx, c); err != nil || rule.CommitPoint == command.CommitExplicitly {
 				return err
 			}
-			_, _, err := client.Begin(ctx, false)
+			_, _, err := client.BeginSession(ctx, false)
 			return err
 		}
 	}
 }
 
 // muxMayRun reports whether the mux may run this call of a command.
-func muxMayRun(rule command.Mux, c *command.Call) bool {
+func muxMayRun(rule command.MuxPolicy, c *command.Call) bool {
 	globals := cmdflags.GlobalsOf(c)
 	switch {
 	case rule.CommitPoint == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(factory.InviteVariable) != "":
 		return false
-	case globals.TokenFile != "" && !reach.IsSameForAllProcesses(c.ResolvePath(globals.TokenFile)):
+	case globals.TokenFile != "" && !reach.IsProcessIndependentFile(c.ResolvePath(globals.TokenFile)):
 		return false
 	}
 	return rule.Accepts == nil || rule.Accepts(c)

@@ -42,8 +42,8 @@ func byPath(parent string, commands []*command.Command) map[string]*command.Comm
 func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 	declared := map[string]command.CommitPoint{}
 	for path, cmd := range byPath("", commands(installenv.Build{}, reach.Reach{})) {
-		if cmd.Mux.CommitPoint != command.NotInMux {
-			declared[path] = cmd.Mux.CommitPoint
+		if cmd.MuxPolicy.CommitPoint != command.NotInMux {
+			declared[path] = cmd.MuxPolicy.CommitPoint
 		}
 	}
 	if !maps.Equal(declared, inMux) {
@@ -54,9 +54,9 @@ func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 // idleClient is a client of the mux that accepts every command.
 type idleClient struct{ reach.MuxClient }
 
-func (idleClient) EnableStreaming() {}
+func (idleClient) EnableAutoBegin() {}
 
-func (idleClient) Begin(ctx context.Context, _ bool) (string, context.Context, error) {
+func (idleClient) BeginSession(ctx context.Context, _ bool) (string, context.Context, error) {
 	return "", ctx, nil
 }
 

@@ -91,7 +91,7 @@ func TestOnlyUserRelaysWithRedirectedStreams(t *testing.T) {
 		{"pi-1,pi-2 --or-depot --token-file " + token, false, true},
 	} {
 		var screen strings.Builder
-		std := command.IO{Stdin: strings.NewReader(""), Stdout: &screen, Stderr: &screen, Getenv: p.Getenv, HasTerminal: func() bool { return tc.hasTerminal }}
+		std := command.IO{Stdin: strings.NewReader(""), Stdout: &screen, Stderr: &screen, Getenv: p.Getenv, HasControllingTerminal: func() bool { return tc.hasTerminal }}
 		cli.Main(strings.Fields("fleet drain --dry-run "+tc.args), std, installenv.Build{})
 		want := "no SSH destination is known"
 		if tc.relays {

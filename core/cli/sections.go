@@ -39,8 +39,8 @@ func sortIntoSections(commands []*command.Command) []*command.Command {
 		for _, name := range section.commands {
 			i := slices.IndexFunc(commands, func(c *command.Command) bool { return c.Name == name })
 			cmd := commands[i]
-			cmd.Group = section.heading
-			cmd.Basic = slices.Contains(basicCommands, name)
+			cmd.HelpGroup = section.heading
+			cmd.InShortHelp = slices.Contains(basicCommands, name)
 			arranged = append(arranged, cmd)
 			commands = slices.Delete(commands, i, i+1)
 		}

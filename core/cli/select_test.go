@@ -43,18 +43,18 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {
 		if err := a.State().Links().Save(t.Context(), localstate.Link{
-			Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1),
-			Name:    m,
-			Host:    m + ".example",
+			MachineID:   strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1),
+			MachineName: m,
+			Host:        m + ".example",
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	if err := a.State().Links().Save(t.Context(), localstate.Link{
-		Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1),
-		Name:    "db-90",
-		Host:    "db-90.example",
+		MachineID:   strings.Replace(clitest.IDWeb, "aaa", "ddd", 1),
+		MachineName: "db-90",
+		Host:        "db-90.example",
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -120,11 +120,11 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	a.Machines[0].Name, a.Machines[2].Name = "old-web", "web-1" // web-1 was renamed, and web-2 got its old name
 	find := func(word string) (lookup.Machine, error) {
-		app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags()}
+		app := &command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags()}
 		var m lookup.Machine
 		var err error
-		app.Commands = []*command.Command{{Name: "find", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			m, err = fanout.FindLinkedExactly(ctx, c, word)
+		app.Commands = []*command.Command{{Name: "find", Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			m, err = fanout.ResolveMachineExactly(ctx, c, word)
 			return nil
 		})}}
 		app.Main([]string{"fleet", "find"}, command.IO{Stderr: &bytes.Buffer{}, Getenv: a.Getenv})
@@ -141,12 +141,12 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 		t.Errorf(`find("db-9"): got %+v, error %v; want Link set, Link.Host = "db-9.example" and no error`, m, err)
 	}
 
-	if _, err := find("db"); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound {
+	if _, err := find("db"); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.NotFound {
 		t.Error("a prefix was taken: ", err)
 	}
 
 	a.Server.Close()
-	if _, err := find("db-9"); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
+	if _, err := find("db-9"); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Error("a name that only the link vouches for was taken: ", err)
 	}
 }

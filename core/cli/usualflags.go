@@ -3,7 +3,7 @@ package cli
 import "fleet.example/fleet/core/command"
 
 // usualFlags lists the flags that the short help (-h) shows, for common commands that have many flags.
-var usualFlags = map[string][]command.UsualFlag{
+var usualFlags = map[string][]command.BriefHelpFlag{
 	"run": {
 		{Name: "l", Text: "select machines by label, such as env=prod"},
 		{Name: "all", Text: "select every machine"},

@@ -19,11 +19,11 @@ type versionDoc struct {
 
 func versionCommand(version string) *command.Command {
 	return &command.Command{
-		Name:     "version",
-		Summary:  "show the version of fleet",
-		Flags:    command.JSONFlags(false),
-		NoConfig: true,
-		Run:      func(_ context.Context, c *command.Call) error { return runVersion(c, version) },
+		Name:        "version",
+		Summary:     "show the version of fleet",
+		Flags:       command.JSONFlags(false),
+		SkipsConfig: true,
+		Run:         func(_ context.Context, c *command.Call) error { return runVersion(c, version) },
 	}
 }
 

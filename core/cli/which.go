@@ -8,7 +8,7 @@ import (
 )
 
 // whichTopic is the short form of docs/guides/which.md.
-var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a task", Basic: true, Text: `
+var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a task", InShortHelp: true, Text: `
 To add a machine:
   fleet install       over SSH
   fleet admit         without SSH: writes one file to run on the machine

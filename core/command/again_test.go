@@ -11,23 +11,23 @@ import (
 func TestAgain(t *testing.T) {
 	for _, row := range []struct {
 		line    string
-		changes []Change
+		changes []RerunChange
 		want    string
 	}{
 		{"--plane p rm a -w x", nil, "t rm a --plane p --workspace x"},
-		{"rm a -w x", []Change{WithFirst("r"), Compact()}, "t rm -r -w x a"},
+		{"rm a -w x", []RerunChange{WithFlagFirst("r"), WithShortFlagsFirst()}, "t rm -r -w x a"},
 		{"rm a --recursive=false", nil, "t rm a --recursive=false"},
-		{"rm -w x -- -a", []Change{With("r")}, "t rm --workspace x -r -- -a"},
+		{"rm -w x -- -a", []RerunChange{WithFlag("r")}, "t rm --workspace x -r -- -a"},
 		{"rm -- verb", nil, "t rm -- verb"},
-		{"rm a -w x", []Change{WithValue("workspace", "y z")}, "t rm a --workspace 'y z'"},
-		{"rm a -w x", []Change{WithAnother("workspace", "y")}, "t rm a --workspace x --workspace y"},
-		{"rm a -r", []Change{Without("r"), WithShellPrefix("sudo"), WithCommandName("ls")}, "sudo t ls a"},
-		{"rm a", []Change{UnsupportedFlags("r")}, "t rm a"},
-		{"rm a -r", []Change{WithShellPrefix("sudo"), WithCommandName("ls"), UnsupportedFlags("r")}, "the same command, with ls instead of rm, without -r, preceded by: sudo"},
-		{"rm a", []Change{WithValue("plane", "https://u:secret@h")}, "the same command, with --plane"},
+		{"rm a -w x", []RerunChange{WithFlagValue("workspace", "y z")}, "t rm a --workspace 'y z'"},
+		{"rm a -w x", []RerunChange{WithExtraFlagValue("workspace", "y")}, "t rm a --workspace x --workspace y"},
+		{"rm a -r", []RerunChange{WithoutFlags("r"), WithShellPrefix("sudo"), WithCommandName("ls")}, "sudo t ls a"},
+		{"rm a", []RerunChange{WithoutUnsupportedFlags("r")}, "t rm a"},
+		{"rm a -r", []RerunChange{WithShellPrefix("sudo"), WithCommandName("ls"), WithoutUnsupportedFlags("r")}, "the same command, with ls instead of rm, without -r, preceded by: sudo"},
+		{"rm a", []RerunChange{WithFlagValue("plane", "https://u:secret@h")}, "the same command, with --plane"},
 		{"rm ssh://dana@host:22", nil, "t rm ssh://dana@host:22"},
-		{"exec a -- x", []Change{WithArgs("only for -b", []string{"-b"})}, "the same command, only for -b"},
-		{"exec a -- x\ty", []Change{WithRest("quoted", Quote("x\ty"))}, "the same command, quoted"},
+		{"exec a -- x", []RerunChange{WithArgs("only for -b", []string{"-b"})}, "the same command, only for -b"},
+		{"exec a -- x\ty", []RerunChange{WithRemoteCommand("quoted", Quote("x\ty"))}, "the same command, quoted"},
 		{"exec a -- docker --env A=b", nil, "t exec a -- docker --env A=b"},
 	} {
 		t.Run(row.line, func(t *testing.T) {
@@ -36,8 +36,8 @@ func TestAgain(t *testing.T) {
 				got = c.RerunCommand(row.changes...)
 				return nil
 			}
-			app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
-				{Name: "exec", MaxArgs: 1, Rest: RestRequired, Run: again},
+			app := &App{Name: "t", GlobalFlags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
+				{Name: "exec", MaxArgs: 1, RestMode: RestRequired, Run: again},
 				{Name: "rm", MaxArgs: 1, Run: again, OptionalSub: []*Command{{Name: "verb"}}, Flags: Flags{
 					Bool(new(bool), "r", "").Alias("recursive"), String(new(string), "workspace", "", "").Alias("w")}},
 			}}
@@ -67,7 +67,7 @@ func TestOnlyPossiblePasswordsAreWithheld(t *testing.T) {
 		{"curl http://localhost:8080/x -d @body -x dana:hushed@proxy", false},
 	} {
 		t.Run(row.word, func(t *testing.T) {
-			if got := canPrint(nil, []string{row.word}); got != row.want {
+			if got := isSafeToPrint(nil, []string{row.word}); got != row.want {
 				t.Errorf("canPrint = %t, want %t", got, row.want)
 			}
 		})

@@ -11,7 +11,7 @@ import (
 // resolveAlias returns the command in the table that a word stands for (see App.Aliases), or nil. "line" is the whole command line,
 // and "after" holds its words after the alias.
 func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line, after []string) *Command {
-	if a.Aliases[word] == nil || (len(inv.path) == 0 && findCommand(a.externalCommands(), word) != nil) {
+	if a.Aliases[word] == nil || (len(inv.commandPath) == 0 && findCommand(a.externalCommands(), word) != nil) {
 		return nil
 	}
 
@@ -22,7 +22,7 @@ func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line,
 		if c == nil {
 			continue
 		}
-		if a.accepts(slices.Concat(before, []string{name}, after)) {
+		if a.isValidCommandLine(slices.Concat(before, []string{name}, after)) {
 			return c
 		}
 		if first == nil {
@@ -33,16 +33,16 @@ func (a *App) resolveAlias(inv *invocation, table []*Command, word string, line,
 	return first
 }
 
-// accepts reports whether a command line has only known flags, and not too many arguments.
-func (a *App) accepts(line []string) bool {
-	inv, err := a.resolve(line)
+// isValidCommandLine reports whether a command line has only known flags, and not too many arguments.
+func (a *App) isValidCommandLine(line []string) bool {
+	inv, err := a.parseCommandLine(line)
 	return err == nil && inv.leaf != nil && (inv.leaf.MaxArgs < 0 || len(inv.args) <= inv.leaf.MaxArgs)
 }
 
-// parseOutputFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the number of words
+// parseOutputFormatFlag parses "-o json" or "--output jsonl" at the start of args as --json or --jsonl. It returns the number of words
 // consumed, which is 0 for any other flag, and for a command that uses -o for something else, such as an SSH option.
-func (inv *invocation) parseOutputFlag(args []string) int {
-	if o := inv.flags.lookup("o"); o != nil && o.name != "output" {
+func (inv *invocation) parseOutputFormatFlag(args []string) int {
+	if o := inv.acceptedFlags.lookup("o"); o != nil && o.name != "output" {
 		return 0
 	}
 
@@ -57,12 +57,12 @@ func (inv *invocation) parseOutputFlag(args []string) int {
 		format = strings.TrimPrefix(word[len("-o"):], "=")
 	}
 
-	f := inv.flags.lookup(format)
+	f := inv.acceptedFlags.lookup(format)
 	if f == nil || (format != jsonFlag && format != jsonLinesFlag) {
 		return 0
 	}
 
 	inv.normalizedFlags = append(inv.normalizedFlags, "--"+f.name)
-	inv.json = true
+	inv.printsJSONErrors = true
 	return words
 }

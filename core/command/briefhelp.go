@@ -10,23 +10,23 @@ import (
 // ScreenLines is the number of lines that a terminal shows above the next prompt.
 const ScreenLines = 23
 
-// maxBriefFlags is how many flags -h explains, unless App.UsualFlags chooses them.
+// maxBriefFlags is how many flags -h explains, unless App.BriefHelpFlags chooses them.
 const maxBriefFlags = 10
 
-// UsualFlag is a flag that -h explains. Text must fit on the flag's line.
-type UsualFlag struct{ Name, Text string }
+// BriefHelpFlag is a flag that -h explains. Text must fit on the flag's line.
+type BriefHelpFlag struct{ Name, Text string }
 
-// describeBriefly prints the page of -h. It has the usual flags, and as many examples as fit a screen.
-func (a *App) describeBriefly(w io.Writer, inv *invocation) {
-	examples := a.examplesOf(inv.path)
-	all := inv.flags[len(a.Flags):].onHelpPage()
-	flags := a.briefFlags(inv.path, all)
+// printBriefHelp prints the page of -h. It has the usual flags, and as many examples as fit a screen.
+func (a *App) printBriefHelp(w io.Writer, inv *invocation) {
+	examples := a.examplesOf(inv.commandPath)
+	all := inv.acceptedFlags[len(a.GlobalFlags):].onHelpPage()
+	flags := a.briefFlagRows(inv.commandPath, all)
 	for {
-		page := a.heading(inv) + exampleSection(examples) + briefCommands(inv.leaf) + briefFlagSection(flags)
+		page := a.usageAndSummary(inv) + exampleSection(examples) + briefCommandSection(inv.leaf) + briefFlagSection(flags)
 		if len(flags) < len(all) {
-			page += fmt.Sprintf("\n%s shows the details and all %d flags.\n", a.helpCommandFor(inv.path), len(all))
+			page += fmt.Sprintf("\n%s shows the details and all %d flags.\n", a.helpCommandFor(inv.commandPath), len(all))
 		} else {
-			page += fmt.Sprintf("\n%s shows the details.\n", a.helpCommandFor(inv.path))
+			page += fmt.Sprintf("\n%s shows the details.\n", a.helpCommandFor(inv.commandPath))
 		}
 
 		switch tooLong := strings.Count(page, "\n") > ScreenLines; {
@@ -41,10 +41,10 @@ func (a *App) describeBriefly(w io.Writer, inv *invocation) {
 	}
 }
 
-// briefFlags returns the syntax and a short description of the usual flags, the most usual first. Unless App.UsualFlags has the
+// briefFlagRows returns the syntax and a short description of the usual flags, the most usual first. Unless App.BriefHelpFlags has the
 // command, the flags of its examples come first.
-func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
-	for _, usual := range a.UsualFlags[fullName(path)] {
+func (a *App) briefFlagRows(path []*Command, all Flags) (rows [][2]string) {
+	for _, usual := range a.BriefHelpFlags[fullName(path)] {
 		if i := slices.IndexFunc(all, func(f Flag) bool { return slices.Contains(f.names(), usual.Name) }); i >= 0 {
 			head, _ := describeFlag(all[i])
 			rows = append(rows, [2]string{head, usual.Text})
@@ -60,7 +60,7 @@ func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
 	var others [][2]string
 	for _, f := range all {
 		head, _ := describeFlag(f)
-		_, usage := valueName(f)
+		_, usage := placeholderAndUsage(f)
 		usage, _, _ = strings.Cut(usage, " (")
 		usage, _, _ = strings.Cut(usage, "; ")
 		if slices.ContainsFunc(f.names(), isInExample) {
@@ -73,8 +73,8 @@ func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
 	return append(rows, others...)[:min(len(all), maxBriefFlags)]
 }
 
-func briefCommands(group *Command) string {
-	names := shownNames(slices.DeleteFunc(slices.Concat(group.Sub, group.OptionalSub), isAdvanced))
+func briefCommandSection(group *Command) string {
+	names := visibleCommandNames(slices.DeleteFunc(slices.Concat(group.Sub, group.OptionalSub), isAdvanced))
 	if len(names) == 0 {
 		return ""
 	}

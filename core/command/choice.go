@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// choice is the value of a Choice flag.
-type choice struct {
+// choiceValue is the value of a Choice flag.
+type choiceValue struct {
 	value   string
 	allowed []string
 }
@@ -19,7 +19,7 @@ func (e errChoice) Error() string { return string(e) }
 
 const choiceErrorPrefix = "must be one of "
 
-func (c *choice) Set(v string) error {
+func (c *choiceValue) Set(v string) error {
 	if !slices.Contains(c.allowed, v) {
 		return errChoice(fmt.Sprintf("%s%s, not %q", choiceErrorPrefix, strings.Join(c.allowed, ", "), v))
 	}
@@ -27,4 +27,4 @@ func (c *choice) Set(v string) error {
 	return nil
 }
 
-func (c *choice) String() string { return c.value }
+func (c *choiceValue) String() string { return c.value }

@@ -36,12 +36,12 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	)
 
 	action := func(_ context.Context, c *Call) error {
-		g = &got{c.Args, c.Rest, slice, str, boolB, boolC, dur}
+		g = &got{c.Args, c.RemoteCommand, slice, str, boolB, boolC, dur}
 		if c.Arg(0) == "fail" {
 			return fault.New(fault.NotFound, "not_found", "no such thing").WithHint("look elsewhere")
 		}
 		if c.Arg(0) == "exit" {
-			return &Exit{42}
+			return &SilentExit{42}
 		}
 		return nil
 	}
@@ -56,14 +56,14 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	}
 
 	app := &App{Name: "fleet", Summary: "x", Version: "1",
-		Flags: Flags{String(new(string), "plane", "", "")},
+		GlobalFlags: Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{
 			{Name: "do", ArgsUsage: "[THING]…", Summary: "does", MaxArgs: -1, Flags: flags(), Run: action},
 			{Name: "one", ArgsUsage: "THING", Summary: "takes one", MinArgs: 1, MaxArgs: 1, Run: action, FailureExit: 255},
-			{Name: "exec", ArgsUsage: "M -- CMD", Summary: "runs", MinArgs: 1, MaxArgs: 1, Rest: RestRequired, Flags: flags(), Run: action},
+			{Name: "exec", ArgsUsage: "M -- CMD", Summary: "runs", MinArgs: 1, MaxArgs: 1, RestMode: RestRequired, Flags: flags(), Run: action},
 			{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "sub", MaxArgs: 0, Run: action}}},
 		},
-		Topics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
+		HelpTopics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
 	}
 
 	var o, e strings.Builder
@@ -230,12 +230,12 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	var name string
 	var words []string
 	app := &App{Name: "fleet", Summary: "x",
-		Flags:    Flags{String(new(string), "plane", "", "")},
-		Commands: []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
-		LoadExternal: func() []*Command {
+		GlobalFlags: Flags{String(new(string), "plane", "", "")},
+		Commands:    []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
+		LoadExternalCommands: func() []*Command {
 			return []*Command{{Name: "hello", Run: func(_ context.Context, c *Call) error {
 				name, words = "hello", c.Args
-				return &Exit{Status: 7}
+				return &SilentExit{Status: 7}
 			}}}
 		},
 	}
@@ -271,7 +271,7 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 		}
 
 		for line := range strings.Lines(out.String()) {
-			if n := len(strings.TrimSuffix(line, "\n")); n > Width || strings.HasSuffix(line, " \n") {
+			if n := len(strings.TrimSuffix(line, "\n")); n > MaxLineWidth || strings.HasSuffix(line, " \n") {
 				t.Errorf("help line: got %d, line %q; want it within the width and without a trailing space", n, line)
 			}
 		}
@@ -293,7 +293,7 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 		app := &App{Name: "fleet", LoadConfig: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
 			Commands: []*Command{{
 				Name:  "do",
-				Flags: Flags{Int(&num, "num", 2, "").SetOutsideConfig(&given).SetAnywhere(&set)},
+				Flags: Flags{Int(&num, "num", 2, "").TrackSetOutsideConfig(&given).TrackSet(&set)},
 				Run: func(_ context.Context, c *Call) error {
 					if given != (len(args) > 1) || !set || num != 3+len(args)/3 {
 						t.Errorf("%v: given %t, set %t, %d", args, given, set, num)
@@ -381,14 +381,14 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 
 func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 	selectors := Flags{Bool(new(bool), "all", ""), String(new(string), "selector", "", "").Alias("l")}
-	app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
+	app := &App{Name: "t", GlobalFlags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
 		{
-			Name:      "exec",
-			ArgsUsage: "M -- CMD",
-			MaxArgs:   1,
-			Rest:      RestRequired,
-			ArgFlags:  selectors,
-			Flags:     append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...),
+			Name:               "exec",
+			ArgsUsage:          "M -- CMD",
+			MaxArgs:            1,
+			RestMode:           RestRequired,
+			FlagsReplacingArgs: selectors,
+			Flags:              append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...),
 		},
 		{Name: "show", MaxArgs: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
@@ -445,7 +445,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 }
 
 func TestHintKeepsFurtherMachinesBeforeDashes(t *testing.T) {
-	app := &App{Name: "t", IsArgument: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", MaxArgs: -1, Rest: RestRequired}}}
+	app := &App{Name: "t", BelongsBeforeDashes: func(word string) bool { return word == "mail" }, Commands: []*Command{{Name: "exec", MaxArgs: -1, RestMode: RestRequired}}}
 	for _, want := range []string{"t exec db1 db2 -- hostname", "t exec db1 mail db3 -- uname -a", "t exec db1 -- mail", "t exec git1 -- git pull"} {
 		var errOut strings.Builder
 		app.Main(strings.Fields(strings.Replace(want, "--", "", 1)), IO{Stdout: io.Discard, Stderr: &errOut, Getenv: func(string) string { return "" }})

@@ -26,8 +26,8 @@ const (
 	completionTimeout = time.Second
 	// MaxCandidates limits the number of candidates for one word.
 	MaxCandidates = 1000
-	// maxCandidate limits the length of a candidate, in bytes.
-	maxCandidate = 4096
+	// maxCandidateBytes limits the length of a candidate, in bytes.
+	maxCandidateBytes = 4096
 )
 
 // Candidate is a word that can replace the word at the cursor. If Word ends with a slash, a colon or
@@ -39,11 +39,11 @@ type CompletionSlot struct {
 	Command     string // the full name of the command, such as "file cat"
 	Flag        string // the flag whose value is being completed; empty for an argument
 	Placeholder string // the value's placeholder in the help, such as MACHINE or MACHINE…|SELECTOR
-	Word        string // the text that the person has typed so far
+	TypedPrefix string // the text that the person has typed so far
 }
 
-// AcceptsAny reports whether s.Placeholder, a list of alternatives separated by "|", includes any of the names.
-func (s CompletionSlot) AcceptsAny(names ...string) bool {
+// PlaceholderIncludesAny reports whether s.Placeholder, a list of alternatives separated by "|", includes any of the names.
+func (s CompletionSlot) PlaceholderIncludesAny(names ...string) bool {
 	plain := strings.NewReplacer("[", "", "]", "", "…", "").Replace(s.Placeholder)
 	return slices.ContainsFunc(strings.Split(plain, "|"), func(n string) bool { return slices.Contains(names, n) })
 }
@@ -51,11 +51,11 @@ func (s CompletionSlot) AcceptsAny(names ...string) bool {
 // Completer finds the candidates that cannot be derived from the command table. Both functions are optional.
 // Their results are filtered by the typed text afterwards.
 type Completer struct {
-	// Values returns the candidates for an argument or the value of a flag. c holds the flags and arguments
+	// CompleteValue returns the candidates for an argument or the value of a flag. c holds the flags and arguments
 	// before the cursor. If "files" is true and no candidate matches, the shell completes local file names.
-	Values func(ctx context.Context, c *Call, s CompletionSlot) (found []Candidate, files bool)
-	// External completes the last word on the command line of an external command.
-	External func(ctx context.Context, c *Call, name string, words []string) []Candidate
+	CompleteValue func(ctx context.Context, c *Call, s CompletionSlot) (found []Candidate, files bool)
+	// CompleteExternal completes the last word on the command line of an external command.
+	CompleteExternal func(ctx context.Context, c *Call, name string, words []string) []Candidate
 }
 
 // completion is the result that is sent to the shell. If completesFiles is true, the shell completes local file names
@@ -98,24 +98,24 @@ func (a *App) complete(ctx context.Context, with Completer, std IO, words []stri
 // may start with a dash only if the person typed one, so that a name is never mistaken for a flag.
 // Backslashes and back quotes are refused, because a shell removes one level of their quoting inside `…`.
 func isOfferable(candidate, typed string) bool {
-	return candidate != "" && len(candidate) <= maxCandidate && strings.HasPrefix(candidate, typed) &&
+	return candidate != "" && len(candidate) <= maxCandidateBytes && strings.HasPrefix(candidate, typed) &&
 		(candidate[0] != '-' || typed != "") && utf8.ValidString(candidate) &&
 		printable.Line(candidate) == candidate && !strings.ContainsAny(candidate, "\\`\t\n")
 }
 
 func (a *App) candidates(ctx context.Context, with Completer, std IO, before []string, word string) completion {
-	inv, err := a.resolveInto(&invocation{flags: a.Flags, completing: true}, before)
+	inv, err := a.parseCommandLineInto(&invocation{acceptedFlags: a.GlobalFlags, completing: true}, before)
 	switch {
 	case inv.flagMissingValue != nil:
 		return a.completeFlagValue(ctx, with, std, inv, inv.flagMissingValue, word)
-	case err != nil || inv.topic != nil || len(inv.rest) > 0:
+	case err != nil || inv.topic != nil || len(inv.remoteCommand) > 0:
 		return completion{}
 	case inv.isUnknownCommand:
 		c, err := a.newCall(ctx, inv, std)
-		if err != nil || with.External == nil || len(inv.path) > 0 {
+		if err != nil || with.CompleteExternal == nil || len(inv.commandPath) > 0 {
 			return completion{}
 		}
-		return completion{with.External(ctx, c, inv.unknownName, append(inv.rawArgs[len(inv.normalizedFlags):], word)), true}
+		return completion{with.CompleteExternal(ctx, c, inv.unknownName, append(inv.rawArgs[len(inv.normalizedFlags):], word)), true}
 	}
 
 	flagsEnded := slices.Contains(before, "--")
@@ -128,18 +128,18 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 		if !slices.Contains(before, "help") {
 			return completion{candidates: append(found, Candidate{"help", "describe a command"})}
 		}
-		if a.ShortHelp {
-			found = append(found, Candidate{allCommands, "list all commands"})
+		if a.HelpListsOnlyBasic {
+			found = append(found, Candidate{helpAllArg, "list all commands"})
 		}
-		for _, t := range a.Topics {
+		for _, t := range a.HelpTopics {
 			found = append(found, Candidate{t.Name, t.Summary})
 		}
 		return completion{candidates: found}
 	}
 
 	var c completion
-	if !inv.wantsHelp && !(inv.leaf.Rest == RestRequired && (flagsEnded || len(inv.args) >= inv.maxArgs())) {
-		c = a.completeValue(ctx, with, std, inv, CompletionSlot{Placeholder: argumentName(inv.leaf, len(inv.args)), Word: word})
+	if !inv.wantsHelp && !(inv.leaf.RestMode == RestRequired && (flagsEnded || len(inv.args) >= inv.maxArgs())) {
+		c = a.completeValue(ctx, with, std, inv, CompletionSlot{Placeholder: argumentName(inv.leaf, len(inv.args)), TypedPrefix: word})
 	}
 	if len(inv.args) == 0 {
 		c.candidates = append(c.candidates, commandCandidates(slices.Concat(inv.leaf.Sub, inv.leaf.OptionalSub))...)
@@ -160,7 +160,7 @@ func commandCandidates(table []*Command) (found []Candidate) {
 // completeFlag completes a word that starts with a dash: the name of a flag, or --name=value.
 func (a *App) completeFlag(ctx context.Context, with Completer, std IO, inv *invocation, word string) (c completion) {
 	if name, value, ok := strings.Cut(word, "="); ok {
-		if f := inv.flags.lookup(strings.TrimPrefix(name, "--")); f != nil {
+		if f := inv.acceptedFlags.lookup(strings.TrimPrefix(name, "--")); f != nil {
 			c = a.completeFlagValue(ctx, with, std, inv, f, value)
 		}
 		for i := range c.candidates {
@@ -170,8 +170,8 @@ func (a *App) completeFlag(ctx context.Context, with Completer, std IO, inv *inv
 	}
 
 	c.candidates = []Candidate{{"--help", "describe the command"}}
-	for _, f := range inv.flags.visible() {
-		_, usage := valueName(f)
+	for _, f := range inv.acceptedFlags.visible() {
+		_, usage := placeholderAndUsage(f)
 		for _, name := range f.names() {
 			c.candidates = append(c.candidates, Candidate{dashed(name), usage})
 		}
@@ -181,8 +181,8 @@ func (a *App) completeFlag(ctx context.Context, with Completer, std IO, inv *inv
 }
 
 func (a *App) completeFlagValue(ctx context.Context, with Completer, std IO, inv *invocation, f *Flag, word string) completion {
-	name, usage := valueName(*f)
-	c := a.completeValue(ctx, with, std, inv, CompletionSlot{Flag: f.name, Placeholder: name, Word: word})
+	name, usage := placeholderAndUsage(*f)
+	c := a.completeValue(ctx, with, std, inv, CompletionSlot{Flag: f.name, Placeholder: name, TypedPrefix: word})
 	for _, allowed := range allowedValues(f, usage) {
 		c.candidates = append(c.candidates, Candidate{Word: allowed})
 	}
@@ -202,16 +202,16 @@ func allowedValues(f *Flag, usage string) []string {
 }
 
 func (a *App) completeValue(ctx context.Context, with Completer, std IO, inv *invocation, s CompletionSlot) completion {
-	local := completion{completesFiles: s.AcceptsAny("FILE", "DIR")}
-	if with.Values == nil || s.Placeholder == "" {
+	local := completion{completesFiles: s.PlaceholderIncludesAny("FILE", "DIR")}
+	if with.CompleteValue == nil || s.Placeholder == "" {
 		return local
 	}
 	c, err := a.newCall(ctx, inv, std)
 	if err != nil {
 		return local
 	}
-	s.Command = fullName(inv.path)
-	found, files := with.Values(ctx, c, s)
+	s.Command = fullName(inv.commandPath)
+	found, files := with.CompleteValue(ctx, c, s)
 	return completion{found, files}
 }
 

@@ -12,17 +12,17 @@ import (
 
 // completing returns a program whose values come from the given function.
 func completing(values func(*Call, CompletionSlot) []string) *App {
-	a := &App{Name: "p", Flags: Flags{String(new(string), "plane", "", "")}, Topics: []Topic{{Name: "codes", Text: "x"}}}
+	a := &App{Name: "p", GlobalFlags: Flags{String(new(string), "plane", "", "")}, HelpTopics: []Topic{{Name: "codes", Text: "x"}}}
 	a.Commands = []*Command{
-		{Name: "run", ArgsUsage: "MACHINE -- CMD…", MaxArgs: 1, Rest: RestRequired, Flags: Flags{
+		{Name: "run", ArgsUsage: "MACHINE -- CMD…", MaxArgs: 1, RestMode: RestRequired, Flags: Flags{
 			Bool(new(bool), "t", ""), Bool(new(bool), "secret", "").Hidden(), String(new(string), "w", "", "a `PLACE`"),
 			String(new(string), "scope", "", "the scope: user or system"), Int(new(int), "n", 0, ""), Choice(new(string), "when", "", "", "now", "never")}},
 		{Name: "group", Sub: []*Command{{Name: "add", ArgsUsage: "NAME FILE…", MinArgs: 1, MaxArgs: -1}}},
-		CompleteCommand(func() *App { return a }, Completer{Values: func(_ context.Context, c *Call, s CompletionSlot) (found []Candidate, files bool) {
+		HiddenCompleteCommand(func() *App { return a }, Completer{CompleteValue: func(_ context.Context, c *Call, s CompletionSlot) (found []Candidate, files bool) {
 			for _, v := range values(c, s) {
 				found = append(found, Candidate{v, "two\nlines"})
 			}
-			return found, s.AcceptsAny("FILE")
+			return found, s.PlaceholderIncludesAny("FILE")
 		}}),
 	}
 
@@ -43,7 +43,7 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 		"group add a b ": "files", "run --nothing ": "words", "nothing ": "words",
 	} {
 		a := completing(func(c *Call, s CompletionSlot) []string {
-			if s.AcceptsAny("MACHINE", "PLACE") {
+			if s.PlaceholderIncludesAny("MACHINE", "PLACE") {
 				var plane string
 				c.Bind(Flags{String(&plane, "plane", "", "")})
 				return []string{s.Placeholder + "@" + plane + c.Arg(0)}
@@ -60,7 +60,7 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 
 func TestCompletionLeavesOutDangerousNames(t *testing.T) {
 	a := completing(func(*Call, CompletionSlot) []string {
-		return []string{"a\nb", "a\tb", "\x1b[2J", "\u202e", "\xff", "--all", "`id`", `a\`, "", strings.Repeat("x", maxCandidate+1), "good"}
+		return []string{"a\nb", "a\tb", "\x1b[2J", "\u202e", "\xff", "--all", "`id`", `a\`, "", strings.Repeat("x", maxCandidateBytes+1), "good"}
 	})
 	if got := answerOf(a, "words", "run", ""); !strings.HasPrefix(got, "words\ngood\t") || strings.Count(got, "\n") != 2 {
 		t.Errorf("got %q", got)

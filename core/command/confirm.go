@@ -38,8 +38,8 @@ func (c *Call) Ask(ctx context.Context, question string) (string, error) {
 	}
 }
 
-// RequireConsent asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
-func (c *Call) RequireConsent(ctx context.Context, yes bool, question string) error {
+// ConfirmIfInteractive asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
+func (c *Call) ConfirmIfInteractive(ctx context.Context, yes bool, question string) error {
 	if yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}

@@ -6,9 +6,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// WithJSONResult gives --json to a command that has no document of its own. With that flag, the command's text goes to
+// WithJSONDone gives --json to a command that has no document of its own. With that flag, the command's text goes to
 // standard error, and a success prints wire.Done.
-func WithJSONResult(cmd *Command) *Command {
+func WithJSONDone(cmd *Command) *Command {
 	run := cmd.Run
 	cmd.Flags = JSONFlags(false).With(cmd.Flags...)
 	cmd.Run = func(ctx context.Context, c *Call) error {
@@ -20,7 +20,7 @@ func WithJSONResult(cmd *Command) *Command {
 		if err := run(ctx, &asNotes); err != nil {
 			return err
 		}
-		return c.PrintJSON(wire.Done{Schema: wire.SchemaDone, Command: fullName(c.invocation.path)})
+		return c.PrintJSON(wire.Done{Schema: wire.SchemaDone, Command: fullName(c.invocation.commandPath)})
 	}
 
 	return cmd

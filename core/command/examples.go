@@ -30,13 +30,13 @@ func (a *App) examplesOf(path []*Command) (examples []string) {
 	return examples
 }
 
-// walk calls visit() for every command that is not hidden. "path" holds the parent groups, then the command.
-func walk(table, above []*Command, visit func(path []*Command)) {
+// walkVisibleCommands calls visit() for every command that is not hidden. "path" holds the parent groups, then the command.
+func walkVisibleCommands(table, above []*Command, visit func(path []*Command)) {
 	for _, c := range table {
 		if !c.Hidden {
 			path := append(slices.Clip(above), c)
 			visit(path)
-			walk(slices.Concat(c.Sub, c.OptionalSub), path, visit)
+			walkVisibleCommands(slices.Concat(c.Sub, c.OptionalSub), path, visit)
 		}
 	}
 }
@@ -48,16 +48,16 @@ func (a *App) CheckExamples(ctx context.Context) error {
 	var problems []error
 	names := map[string]bool{}
 
-	walk(a.Commands, nil, func(path []*Command) {
+	walkVisibleCommands(a.Commands, nil, func(path []*Command) {
 		name, called := fullName(path), false
 		names[name] = true
 		for _, example := range a.examplesOf(path) {
 			for _, args := range a.invocationsIn(example) {
-				inv, err := a.checkLine(ctx, args)
+				inv, err := a.parseAndValidate(ctx, args)
 				if err != nil {
 					problems = append(problems, fmt.Errorf("%s %s: %w", a.Name, Quote(args...), err))
 				}
-				called = called || slices.Contains(inv.path, path[len(path)-1])
+				called = called || slices.Contains(inv.commandPath, path[len(path)-1])
 			}
 		}
 
@@ -97,21 +97,21 @@ func (a *App) invocationsIn(example string) (calls [][]string) {
 
 // CheckArgs returns the usage error for a command line with these arguments, or nil. It does not run the command.
 func (a *App) CheckArgs(ctx context.Context, args []string) error {
-	_, err := a.withoutExternal().checkLine(ctx, args)
+	_, err := a.withoutExternal().parseAndValidate(ctx, args)
 	return err
 }
 
-// checkLine parses a command line, and returns the usage error that the program would print.
-func (a *App) checkLine(ctx context.Context, args []string) (*invocation, error) {
-	inv, err := a.resolve(args)
+// parseAndValidate parses a command line, and returns the usage error that the program would print.
+func (a *App) parseAndValidate(ctx context.Context, args []string) (*invocation, error) {
+	inv, err := a.parseCommandLine(args)
 	switch {
 	case err != nil:
 		return inv, err
 	case inv.isUnknownCommand:
-		return inv, a.unknownCommand(inv)
+		return inv, a.unknownCommandError(inv)
 	case inv.wantsHelp || inv.leaf.RunRaw != nil:
 		return inv, nil
 	}
-	_, err = a.prepareCall(ctx, inv, IO{})
+	_, err = a.newValidatedCall(ctx, inv, IO{})
 	return inv, err
 }

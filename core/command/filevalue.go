@@ -11,28 +11,28 @@ import (
 // CI systems keep secrets in variables, so people give a file's content where its path belongs. Errors and hints quote paths,
 // and end up in logs. No command therefore gets such a value: the checks here cover every flag whose usage says `FILE`.
 
-// WithheldSecret replaces a secret in the environment of a child process. It counts as content.
-const WithheldSecret = "[secret]"
+// SecretPlaceholder replaces a secret in the environment of a child process. It counts as content.
+const SecretPlaceholder = "[secret]"
 
 // IsSecretContent reports whether a value that should be a path looks like the content of a secret file.
 func IsSecretContent(value string) bool {
-	if !looksLikeContent(value) {
+	if !looksLikeSecretContent(value) {
 		return false
 	}
 	_, err := os.Lstat(value)
 	return err != nil
 }
 
-func looksLikeContent(value string) bool {
-	if value == WithheldSecret || strings.HasPrefix(value, "Zmlf") { // an invitation in base64
+func looksLikeSecretContent(value string) bool {
+	if value == SecretPlaceholder || strings.HasPrefix(value, "Zmlf") { // an invitation in base64
 		return true
 	}
 	isURL := strings.Contains(value, "://") // of a proxy or a database
 	return isURL || strings.Contains(value, "\n") || strings.Contains(value, "password=") || secret.AppearsIn(value)
 }
 
-// ContentError returns the error for a flag or variable whose value IsSecretContent.
-func ContentError(name string) *fault.Error {
+// ContentAsPathError returns the error for a flag or variable whose value IsSecretContent.
+func ContentAsPathError(name string) *fault.Error {
 	return fault.Usagef("%s must be a file path, not the file's contents; the value is not shown, because it may be secret", name).
 		WithHint("write the value to a file with mode 0600, and pass that file's path")
 }
@@ -42,22 +42,22 @@ func (f *Flag) isSecretContent(value string) bool {
 	return strings.Contains(f.usage, "`FILE`") && !strings.HasPrefix(value, "pkcs11:") && IsSecretContent(value)
 }
 
-// checkFileSettings checks the values from the environment and the configuration. invocation.consumeFlag checks the command line.
-func (c *Call) checkFileSettings() error {
-	for _, f := range c.invocation.flags {
+// rejectContentAsPath checks the values from the environment and the configuration. invocation.consumeFlag checks the command line.
+func (c *Call) rejectContentAsPath() error {
+	for _, f := range c.invocation.acceptedFlags {
 		source := c.flagSources[f.name]
-		if source == FromVariable && f.isSecretContent(c.flagValues.String(f.name)) {
-			return ContentError(f.envVar)
+		if source == FromEnv && f.isSecretContent(c.flagValues.String(f.name)) {
+			return ContentAsPathError(f.envVar)
 		}
 		if source == FromConfig && f.isSecretContent(c.flagValues.String(f.name)) {
-			return ContentError(strings.ReplaceAll(f.name, "-", "_") + " in the configuration")
+			return ContentAsPathError(strings.ReplaceAll(f.name, "-", "_") + " in the configuration")
 		}
 	}
 	return nil
 }
 
-// checkArgument refuses a secret in the place of a path or a URL, as in fleet login "$INVITATION".
-func (inv *invocation) checkArgument(word string) error {
+// rejectSecretArgument refuses a secret in the place of a path or a URL, as in fleet login "$INVITATION".
+func (inv *invocation) rejectSecretArgument(word string) error {
 	takesPlace := strings.Contains(inv.leaf.ArgsUsage, "FILE") || strings.Contains(inv.leaf.ArgsUsage, "URL")
 	if takesPlace && secret.AppearsIn(word) && IsSecretContent(word) {
 		return errSecretArgument()

@@ -11,24 +11,24 @@ import (
 //
 // In the usage text, a word in back quotes names the value, as in "send `SIGNAL`".
 type Flag struct {
-	name, alias string
-	hiddenAlias string // see Flag.HiddenAlias
-	usage       string
-	envVar      string   // the environment variable, if there is one
-	defaultText string   // the default as the help shows it, or ""
-	allowed     []string // the words that a Choice accepts
-	helpSection string   // see Flags.InHelpSection
-	inTopic     bool     // see Flags.InTopic
-	kind        flagKind
-	hidden      bool
-	internal    bool
-	required    bool
-	keepSpace   bool
-	onInStrict  bool
-	readsInput  bool
+	name, alias        string
+	hiddenAlias        string // see Flag.HiddenAlias
+	usage              string
+	envVar             string   // the environment variable, if there is one
+	defaultText        string   // the default as the help shows it, or ""
+	allowed            []string // the words that a Choice accepts
+	helpSection        string   // see Flags.InHelpSection
+	listedInTopic      bool     // see Flags.ListedInTopic
+	kind               flagKind
+	hidden             bool
+	internal           bool
+	required           bool
+	keepSpace          bool
+	defaultsOnInStrict bool
+	readsStdin         bool
 
-	storeValue                                      func(values *cli.Context)
-	setAnywhere, setOutsideConfig, setOnCommandLine *bool
+	storeValue                                       func(values *cli.Context)
+	wasSet, wasSetOutsideConfig, wasSetOnCommandLine *bool
 }
 
 // Flags is a list of flags, in the order of the help.
@@ -46,12 +46,12 @@ func (list Flags) InHelpSection(subject string) Flags {
 	return list
 }
 
-// InTopic returns flags that many commands share, so that a topic lists them in place of each command's help. Manual pages
+// ListedInTopic returns flags that many commands share, so that a topic lists them in place of each command's help. Manual pages
 // and completion still have them.
-func (list Flags) InTopic() Flags {
+func (list Flags) ListedInTopic() Flags {
 	list = slices.Clone(list)
 	for i := range list {
-		list[i].inTopic = true
+		list[i].listedInTopic = true
 	}
 	return list
 }
@@ -64,7 +64,7 @@ const (
 	stringsFlag
 	intFlag
 	durationFlag
-	shareFlag
+	countOrPercentFlag
 	choiceFlag
 )
 
@@ -90,7 +90,7 @@ func Strings(into *[]string, name, usage string) Flag {
 
 // Int declares a flag that takes a whole number.
 func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
-	return Flag{kind: intFlag, name: name, usage: usage, defaultText: formatInt(int64(initial)),
+	return Flag{kind: intFlag, name: name, usage: usage, defaultText: formatNonZero(int64(initial)),
 		storeValue: func(v *cli.Context) { *into = N(v.Int64(name)) }}
 }
 
@@ -102,7 +102,7 @@ func Duration(into *time.Duration, name string, initial time.Duration, usage str
 
 // NumberOrPercent declares a flag that takes a whole number, or a percentage such as 20%.
 func NumberOrPercent(into *CountOrPercent, name string, initial int, usage string) Flag {
-	return Flag{kind: shareFlag, name: name, usage: usage, defaultText: formatInt(int64(initial)),
+	return Flag{kind: countOrPercentFlag, name: name, usage: usage, defaultText: formatNonZero(int64(initial)),
 		storeValue: func(v *cli.Context) { *into = *v.Generic(name).(*CountOrPercent) }}
 }
 
@@ -157,22 +157,22 @@ func (f Flag) KeepSpace() Flag {
 	return f
 }
 
-// SetAnywhere records whether the command line, the environment or the configuration sets the flag.
-func (f Flag) SetAnywhere(into *bool) Flag {
-	f.setAnywhere = into
+// TrackSet records whether the command line, the environment or the configuration sets the flag.
+func (f Flag) TrackSet(into *bool) Flag {
+	f.wasSet = into
 	return f
 }
 
-// SetOutsideConfig records whether the command line or the environment sets the flag. The configuration does not count,
+// TrackSetOutsideConfig records whether the command line or the environment sets the flag. The configuration does not count,
 // because it holds defaults for all commands.
-func (f Flag) SetOutsideConfig(into *bool) Flag {
-	f.setOutsideConfig = into
+func (f Flag) TrackSetOutsideConfig(into *bool) Flag {
+	f.wasSetOutsideConfig = into
 	return f
 }
 
-// SetOnCommandLine records whether the command line sets the flag.
-func (f Flag) SetOnCommandLine(into *bool) Flag {
-	f.setOnCommandLine = into
+// TrackSetOnCommandLine records whether the command line sets the flag.
+func (f Flag) TrackSetOnCommandLine(into *bool) Flag {
+	f.wasSetOnCommandLine = into
 	return f
 }
 
@@ -250,8 +250,8 @@ func (list Flags) visible() Flags {
 	return slices.DeleteFunc(slices.Clone(list), func(f Flag) bool { return f.hidden })
 }
 
-// ReadsInput marks a boolean flag that makes the command read standard input (see Call.RerunCommand).
-func (f Flag) ReadsInput() Flag {
-	f.readsInput = true
+// ReadsStdin marks a boolean flag that makes the command read standard input (see Call.RerunCommand).
+func (f Flag) ReadsStdin() Flag {
+	f.readsStdin = true
 	return f
 }

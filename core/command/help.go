@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// allCommands is the argument of `help` that lists every command.
-const allCommands = "all"
+// helpAllArg is the argument of `help` that lists every command.
+const helpAllArg = "all"
 
 // resolveHelp resolves the arguments of `help [COMMAND… | TOPIC | all]`.
 func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) {
@@ -32,13 +32,13 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 		}
 
 		if c == nil {
-			if i == 0 && name == allCommands {
+			if i == 0 && name == helpAllArg {
 				inv.wantsAllCommands = true
 				return inv, nil
 			}
 
 			if i == 0 {
-				for _, t := range a.Topics {
+				for _, t := range a.HelpTopics {
 					if t.Name == name {
 						inv.topic = &t
 						inv.args = slices.DeleteFunc(slices.Clone(names[1:]), func(word string) bool { return strings.HasPrefix(word, "-") })
@@ -47,7 +47,7 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 				}
 			}
 
-			return inv, a.unknownTopic(inv, table, name)
+			return inv, a.unknownTopicError(inv, table, name)
 		}
 
 		if i == 0 && !inv.completing && findCommand(a.externalCommands(), name) != nil { // the program describes itself
@@ -59,39 +59,39 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 		}
 
 		if inv.leaf != nil && findCommand(inv.leaf.OptionalSub, name) == c {
-			inv.flags = a.Flags
+			inv.acceptedFlags = a.GlobalFlags
 		}
 
-		inv.path, inv.leaf, table = append(inv.path, c), c, append(c.Sub[:len(c.Sub):len(c.Sub)], c.OptionalSub...)
-		inv.flags = append(inv.flags[:len(inv.flags):len(inv.flags)], c.Flags...)
+		inv.commandPath, inv.leaf, table = append(inv.commandPath, c), c, append(c.Sub[:len(c.Sub):len(c.Sub)], c.OptionalSub...)
+		inv.acceptedFlags = append(inv.acceptedFlags[:len(inv.acceptedFlags):len(inv.acceptedFlags)], c.Flags...)
 	}
 
 	return inv, nil
 }
 
-// unknownTopic returns the error for an unknown argument of `help`.
-func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error {
-	names, said := shownNames(table), commandLine(a.Name, "help", inv.path)
-	if len(inv.path) == 0 {
-		for _, t := range a.Topics {
+// unknownTopicError returns the error for an unknown argument of `help`.
+func (a *App) unknownTopicError(inv *invocation, table []*Command, name string) error {
+	names, said := visibleCommandNames(table), commandLine(a.Name, "help", inv.commandPath)
+	if len(inv.commandPath) == 0 {
+		for _, t := range a.HelpTopics {
 			names = append(names, t.Name)
 		}
 	}
 	near := didYouMean(name, names, func(n string) string { return said + " " + n })
-	if step, known := a.unknownCommandHint(inv.path, name); known {
+	if step, known := a.unknownCommandHint(inv.commandPath, name); known {
 		near = step.Sentence()
 	}
-	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joinLines(near, a.helpCommandFor(inv.path)+" lists them"))
+	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joinLines(near, a.helpCommandFor(inv.commandPath)+" lists them"))
 }
 
-func (a *App) unknownCommand(inv *invocation) error {
-	name, table := commandLine(a.Name, "", inv.path), a.topLevelCommands()
+func (a *App) unknownCommandError(inv *invocation) error {
+	name, table := commandLine(a.Name, "", inv.commandPath), a.topLevelCommands()
 	if inv.leaf != nil {
 		table = inv.leaf.Sub
 	}
 
-	near := didYouMean(inv.unknownName, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
-	if step, known := a.unknownCommandHint(inv.path, inv.unknownName); known {
+	near := didYouMean(inv.unknownName, append(visibleCommandNames(table), "help"), func(n string) string { return name + " " + n })
+	if step, known := a.unknownCommandHint(inv.commandPath, inv.unknownName); known {
 		near = step.Sentence()
 		if len(inv.rawArgs) == 1 && !strings.HasPrefix(inv.rawArgs[0], "-") && !strings.Contains(inv.rawArgs[0], "@") { // USER@HOST is no machine
 			near = strings.Replace(near, "MACHINE", Quote(inv.rawArgs[0]), 1)
@@ -99,7 +99,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 	}
 
 	return fault.Usagef("%s has no command %q", name, inv.unknownName).
-		WithHint("%s", joinLines(near, a.helpCommandFor(inv.path)+" lists the commands"))
+		WithHint("%s", joinLines(near, a.helpCommandFor(inv.commandPath)+" lists the commands"))
 }
 
 // unknownCommandHint returns the entry of App.UnknownCommandHints for an unknown word after a group.
@@ -132,7 +132,7 @@ func joinLines(first, then string) string {
 
 func (a *App) usageLine(inv *invocation) string {
 	words := []string{a.Name}
-	for _, c := range inv.path {
+	for _, c := range inv.commandPath {
 		words = append(words, c.Name)
 	}
 
@@ -158,17 +158,17 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 	w := printable.NewWriter(page)
 	switch {
 	case inv.topic != nil:
-		if err := inv.topic.describe(w, inv.args); err != nil {
+		if err := inv.topic.printPage(w, inv.args); err != nil {
 			return a.reportError(std, nil, err)
 		}
 	case inv.leaf != nil && inv.wantsBriefHelp:
-		a.describeBriefly(w, inv)
+		a.printBriefHelp(w, inv)
 	case inv.leaf != nil:
-		a.describeCommand(w, inv)
-	case a.ShortHelp && !inv.wantsAllCommands:
-		a.listBasic(w, inv)
+		a.printCommandHelp(w, inv)
+	case a.HelpListsOnlyBasic && !inv.wantsAllCommands:
+		a.printShortHelp(w, inv)
 	default:
-		a.listAll(w, inv)
+		a.printFullHelp(w, inv)
 	}
 
 	if err := page.Flush(); err != nil {
@@ -178,8 +178,8 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 	return fault.OK
 }
 
-// describe prints a topic, or the entry of it that the arguments name.
-func (t *Topic) describe(w io.Writer, args []string) error {
+// printPage prints a topic, or the entry of it that the arguments name.
+func (t *Topic) printPage(w io.Writer, args []string) error {
 	if t.EntryPage != nil && len(args) > 0 {
 		page, err := t.EntryPage(args[0])
 		io.WriteString(w, page)
@@ -187,9 +187,9 @@ func (t *Topic) describe(w io.Writer, args []string) error {
 	}
 
 	fmt.Fprintln(w, wrapParagraphs(t.Text))
-	if t.Index != nil {
+	if t.IndexRows != nil {
 		fmt.Fprintln(w)
-		for _, row := range t.Index() {
+		for _, row := range t.IndexRows() {
 			printListRow(w, row[0], 26, row[1])
 		}
 	}
@@ -199,8 +199,8 @@ func (t *Topic) describe(w io.Writer, args []string) error {
 
 // fullHelpCommand returns the command line that lists all commands, topics and global flags.
 func (a *App) fullHelpCommand() string {
-	if a.ShortHelp {
-		return a.Name + " help " + allCommands
+	if a.HelpListsOnlyBasic {
+		return a.Name + " help " + helpAllArg
 	}
 	return a.Name + " help"
 }
@@ -213,36 +213,36 @@ func (a *App) helpCommandFor(path []*Command) string {
 	return commandLine(a.Name, "help", path)
 }
 
-// listBasic prints the basic commands, in their groups.
-func (a *App) listBasic(w io.Writer, inv *invocation) {
+// printShortHelp prints the basic commands, in their groups.
+func (a *App) printShortHelp(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-	for _, t := range a.Topics {
-		if t.Basic {
+	for _, t := range a.HelpTopics {
+		if t.InShortHelp {
 			fmt.Fprintf(w, "\n%s help %s explains %s.\n", a.Name, t.Name, t.Summary)
 		}
 	}
-	listCommands(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.Basic || a.isReplaced(c) }))
+	printCommandList(w, slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return !c.InShortHelp || a.isReplacedByExternal(c) }))
 	fmt.Fprintf(w, "\n%s COMMAND -h shows examples and common flags.", a.Name)
 	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelpCommand())
 }
 
-// listAll prints all commands, the topics and the global flags.
-func (a *App) listAll(w io.Writer, inv *invocation) {
+// printFullHelp prints all commands, the topics and the global flags.
+func (a *App) printFullHelp(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-	listCommands(w, a.topLevelCommands())
-	if len(a.Topics) > 0 {
+	printCommandList(w, a.topLevelCommands())
+	if len(a.HelpTopics) > 0 {
 		fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
-		for _, t := range a.Topics {
+		for _, t := range a.HelpTopics {
 			printListRow(w, t.Name, 12, t.Summary)
 		}
 	}
-	listFlags(w, "Global flags, for every command", a.Flags)
+	printFlagList(w, "Global flags, for every command", a.GlobalFlags)
 }
 
-// Width is the maximum length of a line on a terminal, in characters.
-const Width = 80
+// MaxLineWidth is the maximum length of a line on a terminal, in characters.
+const MaxLineWidth = 80
 
-// Wrap breaks text at spaces into lines of at most Width characters. It never splits a word. All lines but the
+// Wrap breaks text at spaces into lines of at most MaxLineWidth characters. It never splits a word. All lines but the
 // first are indented.
 func Wrap(text, indent string) string {
 	var b strings.Builder
@@ -251,7 +251,7 @@ func Wrap(text, indent string) string {
 		n := utf8.RuneCountInString(word)
 		switch {
 		case i == 0:
-		case at+1+n > Width:
+		case at+1+n > MaxLineWidth:
 			b.WriteString("\n" + indent)
 			at = utf8.RuneCountInString(indent)
 		default:
@@ -294,17 +294,17 @@ func upperFirst(s string) string {
 	return strings.ToUpper(s[:1]) + s[1:]
 }
 
-func listCommands(w io.Writer, table []*Command) {
+func printCommandList(w io.Writer, table []*Command) {
 	var groups []string
 	by := map[string][]*Command{}
 	for _, c := range table {
 		if c.Hidden {
 			continue
 		}
-		if by[c.Group] == nil {
-			groups = append(groups, c.Group)
+		if by[c.HelpGroup] == nil {
+			groups = append(groups, c.HelpGroup)
 		}
-		by[c.Group] = append(by[c.Group], c)
+		by[c.HelpGroup] = append(by[c.HelpGroup], c)
 	}
 
 	if i := slices.Index(groups, AdvancedGroup); i >= 0 && by[""] != nil {
@@ -335,7 +335,7 @@ func describeFlag(f Flag) (head, usage string) {
 		}
 	}
 
-	value, usage := valueName(f)
+	value, usage := placeholderAndUsage(f)
 	if f.defaultText != "" {
 		usage += " (default " + f.defaultText + ")"
 	}
@@ -346,9 +346,9 @@ func describeFlag(f Flag) (head, usage string) {
 	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage
 }
 
-// valueName returns a flag's placeholder, such as FILE, and its usage text. As in urfave/cli, the placeholder
+// placeholderAndUsage returns a flag's placeholder, such as FILE, and its usage text. As in urfave/cli, the placeholder
 // is the backquoted word in the usage text. If the flag takes no value, the placeholder is "".
-func valueName(f Flag) (name, usage string) {
+func placeholderAndUsage(f Flag) (name, usage string) {
 	if f.kind == boolFlag {
 		return "", f.usage
 	}

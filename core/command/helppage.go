@@ -8,26 +8,26 @@ import (
 	"strings"
 )
 
-// AdvancedGroup is the Group of the subcommands that few people need. Their group's help lists them last, and without examples.
+// AdvancedGroup is the HelpGroup of the subcommands that few people need. Their group's help lists them last, and without examples.
 const AdvancedGroup = "Advanced"
 
-// describeCommand prints the help page of one command.
-func (a *App) describeCommand(w io.Writer, inv *invocation) {
-	io.WriteString(w, a.heading(inv)+exampleSection(a.examplesOf(inv.path)))
+// printCommandHelp prints the help page of one command.
+func (a *App) printCommandHelp(w io.Writer, inv *invocation) {
+	io.WriteString(w, a.usageAndSummary(inv)+exampleSection(a.examplesOf(inv.commandPath)))
 	if inv.leaf.Help != "" {
 		fmt.Fprintf(w, "\n%s\n", wrapParagraphs(inv.leaf.Help))
 	}
-	listCommands(w, inv.leaf.Sub)
-	listCommands(w, inv.leaf.OptionalSub)
-	listFlags(w, "Flags", inv.flags[len(a.Flags):])
-	if len(a.Flags) > 0 {
+	printCommandList(w, inv.leaf.Sub)
+	printCommandList(w, inv.leaf.OptionalSub)
+	printFlagList(w, "Flags", inv.acceptedFlags[len(a.GlobalFlags):])
+	if len(a.GlobalFlags) > 0 {
 		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelpCommand())
 	}
 }
 
-func isAdvanced(c *Command) bool { return c.Group == AdvancedGroup }
+func isAdvanced(c *Command) bool { return c.HelpGroup == AdvancedGroup }
 
-func (a *App) heading(inv *invocation) string {
+func (a *App) usageAndSummary(inv *invocation) string {
 	return Wrap("Usage: "+a.usageLine(inv), "    ") + "\n\n" + Wrap(upperFirst(inv.leaf.Summary)+".", "") + "\n"
 }
 
@@ -44,11 +44,11 @@ func exampleSection(examples []string) string {
 
 // onHelpPage returns the flags that the help of a command lists.
 func (list Flags) onHelpPage() Flags {
-	return slices.DeleteFunc(list.visible(), func(f Flag) bool { return f.inTopic })
+	return slices.DeleteFunc(list.visible(), func(f Flag) bool { return f.listedInTopic })
 }
 
-// listFlags prints the flags without a subject first.
-func listFlags(w io.Writer, heading string, flags Flags) {
+// printFlagList prints the flags without a subject first.
+func printFlagList(w io.Writer, heading string, flags Flags) {
 	headings := []string{heading}
 	under := map[string]Flags{}
 	for _, f := range flags.onHelpPage() {
@@ -63,7 +63,7 @@ func listFlags(w io.Writer, heading string, flags Flags) {
 	}
 
 	for _, own := range headings {
-		for i, row := range under[own].Index() {
+		for i, row := range under[own].HelpRows() {
 			if i == 0 {
 				fmt.Fprintf(w, "\n%s:\n", own)
 			}
@@ -72,8 +72,8 @@ func listFlags(w io.Writer, heading string, flags Flags) {
 	}
 }
 
-// Index returns the syntax and the description of each flag, for Topic.Index.
-func (list Flags) Index() (rows [][2]string) {
+// HelpRows returns the syntax and the description of each flag, for Topic.IndexRows.
+func (list Flags) HelpRows() (rows [][2]string) {
 	for _, f := range list {
 		head, usage := describeFlag(f)
 		rows = append(rows, [2]string{head, usage})
@@ -81,21 +81,21 @@ func (list Flags) Index() (rows [][2]string) {
 	return rows
 }
 
-// EnvVariables returns the environment variables of all flags with their descriptions, for Topic.Index. "others" has the
+// EnvVariableRows returns the environment variables of all flags with their descriptions, for Topic.IndexRows. "others" has the
 // variables that belong to no flag, or that need another description.
-func (a *App) EnvVariables(others [][2]string) [][2]string {
+func (a *App) EnvVariableRows(others [][2]string) [][2]string {
 	rows := slices.Clone(others)
 	add := func(flags Flags) {
 		for _, f := range flags {
 			if f.envVar != "" {
-				_, usage := valueName(f)
+				_, usage := placeholderAndUsage(f)
 				rows = append(rows, [2]string{f.envVar, "--" + f.name + ": " + usage})
 			}
 		}
 	}
 
-	add(a.Flags)
-	walk(a.Commands, nil, func(path []*Command) { add(path[len(path)-1].Flags) })
+	add(a.GlobalFlags)
+	walkVisibleCommands(a.Commands, nil, func(path []*Command) { add(path[len(path)-1].Flags) })
 	slices.SortStableFunc(rows, func(x, y [2]string) int { return cmp.Compare(x[0], y[0]) })
 	return slices.CompactFunc(rows, func(x, y [2]string) bool { return x[0] == y[0] })
 }

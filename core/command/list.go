@@ -6,8 +6,8 @@ func ListFlags() Flags { return JSONFlags(true).With(NoHeaderFlag()) }
 // NoHeaderFlag returns the flag that sets Call.NoHeader.
 func NoHeaderFlag() Flag { return Bool(new(bool), noHeaderFlag, "print the table without its header") }
 
-// PrintList prints a list as JSON: each of its items on a line with --jsonl, and otherwise the document that has them.
-func PrintList[Document, Item any](c *Call, doc Document, items []Item) error {
+// PrintJSONList prints a list as JSON: each of its items on a line with --jsonl, and otherwise the document that has them.
+func PrintJSONList[Document, Item any](c *Call, doc Document, items []Item) error {
 	if !c.JSONLines {
 		return c.PrintJSON(doc)
 	}
@@ -19,8 +19,8 @@ func PrintList[Document, Item any](c *Call, doc Document, items []Item) error {
 	return nil
 }
 
-// Table prints rows as aligned columns on standard output. The first row is the header.
-func (c *Call) Table(rows [][]string) error {
+// PrintTable prints rows as aligned columns on standard output. The first row is the header.
+func (c *Call) PrintTable(rows [][]string) error {
 	if c.NoHeader {
 		rows = rows[1:]
 	}

@@ -10,11 +10,11 @@ import (
 	"unicode/utf8"
 )
 
-// ManualCommand returns the hidden command that generates manual pages for OS packages. app() returns the
+// ManPagesCommand returns the hidden command that generates manual pages for OS packages. app() returns the
 // program to document. The pages for the program and its commands go into the given manual section. Topics go
 // into section 7.
-func ManualCommand(app func() *App, section string) *Command {
-	return &Command{Name: "__manual", ArgsUsage: "DIR", Summary: "write the manual pages", MinArgs: 1, MaxArgs: 1, Hidden: true, NoConfig: true,
+func ManPagesCommand(app func() *App, section string) *Command {
+	return &Command{Name: "__manual", ArgsUsage: "DIR", Summary: "write the manual pages", MinArgs: 1, MaxArgs: 1, Hidden: true, SkipsConfig: true,
 		Run: func(_ context.Context, c *Call) error {
 			for _, p := range app().withoutExternal().manPages(section) {
 				dir := filepath.Join(c.Arg(0), "man"+p.section)
@@ -47,9 +47,9 @@ func (a *App) manPages(section string) (pages []*manPage) {
 	root := begin(a.Name, section, a.Summary)
 	root.addSection("SYNOPSIS", a.usageLine(&invocation{}))
 	root.addCommands(a.Commands)
-	root.addFlags("GLOBAL FLAGS", a.Flags)
+	root.addFlags("GLOBAL FLAGS", a.GlobalFlags)
 
-	for i, t := range a.Topics {
+	for i, t := range a.HelpTopics {
 		if i == 0 {
 			root.WriteString(".SH TOPICS\n")
 		}
@@ -57,8 +57,8 @@ func (a *App) manPages(section string) (pages []*manPage) {
 		p := begin(a.Name+"-"+t.Name, "7", t.Summary)
 		root.addItem(p.name+"(7)", t.Summary)
 		p.addSection("DESCRIPTION", t.Text)
-		if t.Index != nil && t.EntryPage == nil {
-			for _, row := range t.Index() {
+		if t.IndexRows != nil && t.EntryPage == nil {
+			for _, row := range t.IndexRows() {
 				p.addItem(row[0], row[1])
 			}
 		}
@@ -66,8 +66,8 @@ func (a *App) manPages(section string) (pages []*manPage) {
 		p.addSection("SEE ALSO", a.Name+"("+section+")")
 	}
 
-	walk(a.Commands, nil, func(path []*Command) {
-		inv, _ := a.resolve(strings.Fields(fullName(path))) // the command exists, so there is no error
+	walkVisibleCommands(a.Commands, nil, func(path []*Command) {
+		inv, _ := a.parseCommandLine(strings.Fields(fullName(path))) // the command exists, so there is no error
 		c := inv.leaf
 		p := begin(strings.ReplaceAll(commandLine(a.Name, "", path), " ", "-"), section, c.Summary)
 		p.addSection("SYNOPSIS", a.usageLine(inv))
@@ -76,7 +76,7 @@ func (a *App) manPages(section string) (pages []*manPage) {
 		if examples := a.examplesOf(path); len(examples) > 0 {
 			fmt.Fprintf(p, ".SH EXAMPLES\n.nf\n%s\n.fi\n", escapeRoff(strings.Join(examples, "\n\n")))
 		}
-		p.addFlags("FLAGS", inv.flags[len(a.Flags):])
+		p.addFlags("FLAGS", inv.acceptedFlags[len(a.GlobalFlags):])
 		p.addSection("SEE ALSO", a.Name+"("+section+")")
 	})
 

@@ -9,20 +9,20 @@ import (
 
 // commandMention is one of the program's commands in a text.
 type commandMention struct {
-	nameEnd int // the offset just after the program's name
-	// words follow the name up to "--", a separator or the next mention. They may include the rest of a sentence.
-	words []string
+	programNameEnd int // the offset just after the program's name
+	// followingWords follow the name up to "--", a separator or the next mention. They may include the rest of a sentence.
+	followingWords []string
 }
 
 func (m commandMention) hasFlag(name string) bool {
-	return slices.ContainsFunc(m.words, func(word string) bool {
+	return slices.ContainsFunc(m.followingWords, func(word string) bool {
 		return word == dashed(name) || strings.HasPrefix(word, dashed(name)+"=")
 	})
 }
 
-// textToken matches a line break, the gap between two columns, or a word. A word includes its quoted parts, as written
+// textTokenPattern matches a line break, the gap between two columns, or a word. A word includes its quoted parts, as written
 // by Quote or %q. A quote that follows a letter is an apostrophe.
-var textToken = sync.OnceValue(func() *regexp.Regexp {
+var textTokenPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`\n|  +|(?:\\.|\B'[^'\n]*'|\B"(?:[^"\\\n]|\\.)*"|\S)+`)
 })
 
@@ -39,7 +39,7 @@ func (a *App) findMentions(text string) (found []commandMention) {
 		skipping  bool // until the next separator
 	)
 
-	spans := textToken().FindAllStringIndex(text, -1)
+	spans := textTokenPattern().FindAllStringIndex(text, -1)
 	token := func(i int) string { return text[spans[i][0]:spans[i][1]] }
 	for i := range spans {
 		word := token(i)
@@ -48,16 +48,16 @@ func (a *App) findMentions(text string) (found []commandMention) {
 		case skipping:
 		case word == "usage:", word == "--" && inMention:
 			skipping = true
-		case isName && i+1 < len(spans) && a.startsCommand(strings.TrimRight(token(i+1), punctuation)):
-			found = append(found, commandMention{nameEnd: spans[i][1]})
+		case isName && i+1 < len(spans) && a.canFollowProgramName(strings.TrimRight(token(i+1), punctuation)):
+			found = append(found, commandMention{programNameEnd: spans[i][1]})
 			inMention, inCommand = true, true
 		case inMention:
 			last := &found[len(found)-1]
-			last.words = append(last.words, strings.TrimRight(word, punctuation))
+			last.followingWords = append(last.followingWords, strings.TrimRight(word, punctuation))
 			inCommand = inCommand && !endsClause(word)
 		}
 
-		if isSeparator(word) {
+		if isCommandSeparator(word) {
 			inMention, inCommand, skipping = false, false, false
 		}
 	}
@@ -65,11 +65,11 @@ func (a *App) findMentions(text string) (found []commandMention) {
 	return found
 }
 
-// startsCommand reports whether a word can follow the program's name on a command line.
-func (a *App) startsCommand(word string) bool {
+// canFollowProgramName reports whether a word can follow the program's name on a command line.
+func (a *App) canFollowProgramName(word string) bool {
 	if strings.HasPrefix(word, "-") {
 		name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
-		return a.Flags.lookup(name) != nil
+		return a.GlobalFlags.lookup(name) != nil
 	}
 	return word == "help" || findCommand(a.Commands, word) != nil || a.Aliases[word] != nil
 }
@@ -81,7 +81,7 @@ func endsClause(word string) bool {
 	return hasPunctuation || strings.HasPrefix(word, " ") || slices.Contains(conjunctions, word)
 }
 
-// isSeparator reports whether a word ends any command. Quote never produces one.
-func isSeparator(word string) bool {
+// isCommandSeparator reports whether a word ends any command. Quote never produces one.
+func isCommandSeparator(word string) bool {
 	return word == "\n" || word == "&&" || word == "||" || word == "|" || strings.HasSuffix(word, ";")
 }

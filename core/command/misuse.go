@@ -68,8 +68,8 @@ func joinWithIsOrAre(names []string) string {
 	return strings.Join(names[:last], ", ") + " and " + names[last] + " are"
 }
 
-// describeArgCount returns the message for too few or too many arguments.
-func describeArgCount(args []string, c *Command) string {
+// argCountErrorMessage returns the message for too few or too many arguments.
+func argCountErrorMessage(args []string, c *Command) string {
 	n := len(args)
 	switch names := requiredArgNames(c.ArgsUsage); {
 	case n < c.MinArgs && len(names) >= c.MinArgs:

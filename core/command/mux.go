@@ -1,9 +1,9 @@
 package command
 
-// Mux says whether the mux, the process that shares a person's SSH connections, may run a command on behalf of the
+// MuxPolicy says whether the mux, the process that shares a person's SSH connections, may run a command on behalf of the
 // process that the person started. The zero value forbids it. If the mux declines a command, or the command fails
 // before it has begun, the person's process runs it again by itself.
-type Mux struct {
+type MuxPolicy struct {
 	CommitPoint CommitPoint
 	// Accepts, if set, is called after the flags are bound. The mux declines the call if Accepts returns false.
 	Accepts func(c *Call) bool

@@ -30,9 +30,9 @@ var destructiveCommands = []string{
 	"stop", "uninstall", "unlink",
 }
 
-// isRiskyGuess reports whether a name is destructive, and the word may mean something else. Short names are one letter
+// isDestructiveGuess reports whether a name is destructive, and the word may mean something else. Short names are one letter
 // away from harmless words, as "stop" is from "top".
-func isRiskyGuess(word, name string) bool {
+func isDestructiveGuess(word, name string) bool {
 	isClearTypo := len(name) >= 6 && editDistance(word, name) == 1
 	return slices.Contains(destructiveCommands, name) && !isClearTypo
 }
@@ -40,7 +40,7 @@ func isRiskyGuess(word, name string) bool {
 // didYouMean suggests corrections for an unknown command or flag, as in "did you mean ls?". It returns "" if no
 // name is similar.
 func didYouMean(word string, names []string, show func(name string) string) string {
-	near := slices.DeleteFunc(Nearest(word, names), func(name string) bool { return isRiskyGuess(word, name) })
+	near := slices.DeleteFunc(Nearest(word, names), func(name string) bool { return isDestructiveGuess(word, name) })
 	if same := synonym(word, names); same != "" {
 		near = []string{same}
 	}
@@ -108,8 +108,8 @@ func editDistance(a, b string) int {
 	return one[len(b)]
 }
 
-// shownNames returns the names of the commands that appear in the help.
-func shownNames(table []*Command) (names []string) {
+// visibleCommandNames returns the names of the commands that appear in the help.
+func visibleCommandNames(table []*Command) (names []string) {
 	for _, c := range table {
 		if !c.Hidden {
 			names = append(names, c.Name)
@@ -118,8 +118,8 @@ func shownNames(table []*Command) (names []string) {
 	return names
 }
 
-// flagNames returns the long names of the flags that appear in the help.
-func flagNames(flags Flags) (names []string) {
+// visibleLongFlagNames returns the long names of the flags that appear in the help.
+func visibleLongFlagNames(flags Flags) (names []string) {
 	for _, f := range flags.visible() {
 		for _, n := range f.names() {
 			if len(n) > 1 {

@@ -15,16 +15,16 @@ import (
 // scopedApp returns a program whose suggested commands need --plane, with the value A unless the user gives another.
 func scopedApp(run func(context.Context, *Call) error) *App {
 	var plane string
-	app := &App{Name: "t", Flags: Flags{String(&plane, "plane", "A", ""), Bool(new(bool), "v", "")}}
-	app.Scope = &Scope{
-		Flags:  func(*Call) []TypedFlag { return []TypedFlag{{Name: "plane", Value: plane}} },
-		Exempt: func(words []string) bool { return words[0] == "login" },
+	app := &App{Name: "t", GlobalFlags: Flags{String(&plane, "plane", "A", ""), Bool(new(bool), "v", "")}}
+	app.HintScope = &HintScope{
+		Flags:           func(*Call) []TypedFlag { return []TypedFlag{{Name: "plane", Value: plane}} },
+		IsExemptCommand: func(words []string) bool { return words[0] == "login" },
 	}
 	app.UnknownCommandHints = map[string]remedy.Step{"ls --all": remedy.Fix("to list everything").WithCommandLine("t ls")}
 	for _, name := range []string{"ls", "login", "rename", "web"} {
 		app.Commands = append(app.Commands, &Command{Name: name, Flags: JSONFlags(false), Run: run})
 	}
-	app.Commands = append(app.Commands, &Command{Name: "exec", MaxArgs: 1, Rest: RestRequired, Run: run})
+	app.Commands = append(app.Commands, &Command{Name: "exec", MaxArgs: 1, RestMode: RestRequired, Run: run})
 	return app
 }
 
@@ -146,7 +146,7 @@ func TestOnlyHintsChangeInJSON(t *testing.T) {
 		`{"error":{"hint":"t ls"`,
 	} {
 		printedBy("t ls", func(c *Call) error {
-			if got := string(c.Stdout.ScopedJSON([]byte(strings.ReplaceAll(marked, "@", "")))); got != withFlag(marked) {
+			if got := string(c.Stdout.AddScopeFlagsToJSON([]byte(strings.ReplaceAll(marked, "@", "")))); got != withFlag(marked) {
 				t.Errorf("got %s, want %s", got, withFlag(marked))
 			}
 			return nil

@@ -21,7 +21,7 @@ var hintFields = map[string][]string{
 	"steps":           {"remedy", "text", "command"},
 }
 
-// WriteJSON is like the function WriteJSON, but the document's hints get the flags of App.Scope. It writes to w, which
+// WriteJSON is like the function WriteJSON, but the document's hints get the flags of App.HintScope. It writes to w, which
 // leads to t's stream.
 func (t *Text) WriteJSON(w io.Writer, doc any, indent bool) error {
 	return encodeJSON(scopedJSONWriter{t, printable.NewWriter(w)}, doc, indent)
@@ -34,16 +34,16 @@ type scopedJSONWriter struct {
 }
 
 func (s scopedJSONWriter) Write(doc []byte) (int, error) {
-	if _, err := s.w.Write(s.text.ScopedJSON(doc)); err != nil {
+	if _, err := s.w.Write(s.text.AddScopeFlagsToJSON(doc)); err != nil {
 		return 0, err
 	}
 	return len(doc), nil
 }
 
-// ScopedJSON applies AddScopeFlags to the hints of an encoded document, and keeps all other bytes. If no hint changes, it returns
+// AddScopeFlagsToJSON applies AddScopeFlags to the hints of an encoded document, and keeps all other bytes. If no hint changes, it returns
 // doc itself.
-func (t *Text) ScopedJSON(doc []byte) []byte {
-	if t.scope == nil || !bytes.Contains(doc, []byte(t.scope.app.Name+" ")) || len(t.scope.flags()) == 0 {
+func (t *Text) AddScopeFlagsToJSON(doc []byte) []byte {
+	if t.hintScope == nil || !bytes.Contains(doc, []byte(t.hintScope.app.Name+" ")) || len(t.hintScope.flags()) == 0 {
 		return doc
 	}
 
@@ -73,7 +73,7 @@ func (r *hintRewriter) rewriteValue(parent, field string) error {
 	}
 
 	if hint, isString := token.(string); isString && slices.Contains(hintFields[parent], field) {
-		return r.replace(start, hint)
+		return r.replaceHint(start, hint)
 	}
 	if _, opens := token.(json.Delim); !opens {
 		return nil
@@ -103,8 +103,8 @@ func (r *hintRewriter) rewriteField(parent string) error {
 	return r.rewriteValue(parent, field)
 }
 
-// replace rewrites the string that the decoder has just read. Its opening quote is the first one after "start".
-func (r *hintRewriter) replace(start int, hint string) error {
+// replaceHint rewrites the string that the decoder has just read. Its opening quote is the first one after "start".
+func (r *hintRewriter) replaceHint(start int, hint string) error {
 	scoped := r.text.AddScopeFlags(hint)
 	if scoped == hint {
 		return nil

@@ -8,13 +8,13 @@ import (
 
 // CountOrPercent is a number of machines, or a percentage of them. The zero value is the number 0.
 type CountOrPercent struct {
-	N       int
-	Percent bool
+	N         int
+	IsPercent bool
 }
 
-// Of returns the number that the share stands for. A percentage is rounded down, but to at least 1.
+// Of returns the number that s stands for. A percentage is rounded down, but to at least 1.
 func (s CountOrPercent) Of(total int) int {
-	if !s.Percent {
+	if !s.IsPercent {
 		return s.N
 	}
 	return max(1, total*s.N/100)
@@ -37,8 +37,8 @@ func (s *CountOrPercent) Set(v string) error {
 
 // String returns "" for the zero value.
 func (s *CountOrPercent) String() string {
-	if s.Percent {
+	if s.IsPercent {
 		return strconv.Itoa(s.N) + "%"
 	}
-	return formatInt(int64(s.N))
+	return formatNonZero(int64(s.N))
 }

@@ -20,7 +20,7 @@ func FuzzPercentageStaysWithinTotal(f *testing.F) {
 	f.Add("20%", uint16(14))
 	f.Fuzz(func(t *testing.T, text string, total uint16) {
 		var s CountOrPercent
-		if s.Set(text) == nil && s.Percent && (s.Of(int(total)) < 1 || s.Of(int(total)) > max(1, int(total))) {
+		if s.Set(text) == nil && s.IsPercent && (s.Of(int(total)) < 1 || s.Of(int(total)) > max(1, int(total))) {
 			t.Errorf("%s of %d is %d", text, total, s.Of(int(total)))
 		}
 	})

@@ -21,18 +21,18 @@ var (
 	fishScript string
 )
 
-// CompletionCommand returns the command that prints the completion script of a program. The script calls
-// the hidden __complete command (see CompleteCommand).
-func CompletionCommand(group string) *Command {
+// CompletionScriptCommand returns the command that prints the completion script of a program. The script calls
+// the hidden __complete command (see HiddenCompleteCommand).
+func CompletionScriptCommand(group string) *Command {
 	return &Command{
-		Name:      "completion",
-		Group:     group,
-		ArgsUsage: "SHELL",
-		Summary:   "print the completion script for bash, zsh or fish",
-		MinArgs:   1,
-		MaxArgs:   1,
-		NoConfig:  true,
-		Help:      "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
+		Name:        "completion",
+		HelpGroup:   group,
+		ArgsUsage:   "SHELL",
+		Summary:     "print the completion script for bash, zsh or fish",
+		MinArgs:     1,
+		MaxArgs:     1,
+		SkipsConfig: true,
+		Help:        "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
 		Run: func(_ context.Context, c *Call) error {
 			script, ok := map[string]string{"bash": bashScript, "zsh": zshScript, "fish": fishScript}[c.Arg(0)]
 			if !ok {
@@ -44,7 +44,7 @@ func CompletionCommand(group string) *Command {
 	}
 }
 
-// CompleteCommand returns the hidden command that the completion scripts call. app() returns the
+// HiddenCompleteCommand returns the hidden command that the completion scripts call. app() returns the
 // program. The command has two forms:
 //
 //	__complete words WORD…     the words after the program's name up to the cursor, without quotes
@@ -53,10 +53,12 @@ func CompletionCommand(group string) *Command {
 // The first line of the output is "files" if the shell should complete local files, and otherwise
 // "words". Each further line is a candidate. In the first form, a tab and a description follow the
 // candidate, and the shell quotes it. In the second form, the line is the quoted replacement of TAIL.
-func CompleteCommand(app func() *App, with Completer) *Command {
+func HiddenCompleteCommand(app func() *App, with Completer) *Command {
 	return &Command{Name: "__complete", Summary: "complete a command line", Hidden: true, RunRaw: func(ctx context.Context, std IO, args []string) int {
 		var words []string
-		format := func(c Candidate) string { return c.Word + "\t" + printable.Truncate(c.Description, Width) + "\n" }
+		format := func(c Candidate) string {
+			return c.Word + "\t" + printable.EscapeAndTruncate(c.Description, MaxLineWidth) + "\n"
+		}
 		switch {
 		case len(args) > 1 && args[0] == "words":
 			words = args[1:]

@@ -11,18 +11,18 @@ const strictFlag = "strict"
 // IO.Getenv, so one process can serve strict and ordinary callers.
 func StrictFlag(variable, usage string) Flag { return Bool(new(bool), strictFlag, usage).Env(variable) }
 
-// OnInStrict makes true the default of a Bool flag in strict mode.
-func (f Flag) OnInStrict() Flag {
-	f.onInStrict = true
+// DefaultOnInStrict makes true the default of a Bool flag in strict mode.
+func (f Flag) DefaultOnInStrict() Flag {
+	f.defaultsOnInStrict = true
 	return f
 }
 
-// AlwaysPrintsList reports whether a command that accepts several machines must treat one machine as a list of one.
-func (c *Call) AlwaysPrintsList() bool { return c.Strict && c.WantsJSON() }
+// ListsSingleMachine reports whether a command that accepts several machines must treat one machine as a list of one.
+func (c *Call) ListsSingleMachine() bool { return c.Strict && c.WantsJSON() }
 
 // applyStrict completes the parsed flags: it reads the variable of --strict, and turns on the flags that strict mode implies.
-func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source, getenv func(string) string) error {
-	strict := inv.flags.lookup(strictFlag)
+func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]FlagSource, getenv func(string) string) error {
+	strict := inv.acceptedFlags.lookup(strictFlag)
 	if strict == nil {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source,
 	value := set.Lookup(strictFlag).Value
 	if getenv != nil && sources[strictFlag] == FromDefault {
 		if text := getenv(strict.envVar); text != "" {
-			sources[strictFlag] = FromVariable
+			sources[strictFlag] = FromEnv
 			if value.Set(text) != nil {
 				return fmt.Errorf("%s must be 1 or 0, not %q", strict.envVar, text)
 			}
@@ -38,8 +38,8 @@ func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source,
 	}
 
 	inv.strict = value.String() == "true"
-	for _, f := range inv.flags {
-		if inv.strict && f.onInStrict && sources[f.name] == FromDefault {
+	for _, f := range inv.acceptedFlags {
+		if inv.strict && f.defaultsOnInStrict && sources[f.name] == FromDefault {
 			set.Lookup(f.name).Value.Set("true") // a Bool flag accepts this value
 		}
 	}

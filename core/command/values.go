@@ -18,26 +18,26 @@ import (
 // It uses the flag types from urfave/cli, but avoids cli.App.Run, which needs text/template for its help
 // pages. Linking text/template makes the linker keep every exported method in the program, which would cost
 // agentd about 2 MB of memory.
-func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Context, sources map[string]Source, err error) {
+func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Context, sources map[string]FlagSource, err error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
-	sources = map[string]Source{}
-	for _, f := range inv.flags {
+	sources = map[string]FlagSource{}
+	for _, f := range inv.acceptedFlags {
 		if f.kind == stringsFlag {
 			set.Var(&stringsValue{keepSpace: f.keepSpace}, f.name, "")
 			continue
 		}
 		defined := f.toCLIFlag()
 		if err := defined.Apply(set); err != nil {
-			return nil, nil, errors.New(rewriteUsageError(err, inv.flags))
+			return nil, nil, errors.New(rewriteUsageError(err, inv.acceptedFlags))
 		}
 		if defined.IsSet() {
-			sources[f.name] = FromVariable
+			sources[f.name] = FromEnv
 		}
 	}
 
 	if err := set.Parse(inv.normalizedFlags); err != nil {
-		return nil, nil, errors.New(rewriteUsageError(err, inv.flags))
+		return nil, nil, errors.New(rewriteUsageError(err, inv.acceptedFlags))
 	}
 
 	set.Visit(func(f *flag.Flag) { sources[f.Name] = FromCommandLine })
@@ -57,21 +57,21 @@ func (f *Flag) toCLIFlag() cli.Flag {
 	case intFlag:
 		initial, _ := strconv.ParseInt(f.defaultText, 10, 64) // "" means 0
 		return &cli.Int64Flag{Name: f.name, EnvVars: variables, Value: initial}
-	case shareFlag:
+	case countOrPercentFlag:
 		initial, _ := strconv.Atoi(f.defaultText) // "" stands for 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &CountOrPercent{N: initial}}
 	case durationFlag:
 		initial, _ := parseduration.Parse(f.defaultText) // "" means 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &durationValue{initial}}
 	case choiceFlag:
-		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.defaultText, f.allowed}}
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choiceValue{f.defaultText, f.allowed}}
 	}
 
 	return &cli.StringFlag{Name: f.name, EnvVars: variables, Value: f.defaultText}
 }
 
-// formatInt returns a default as the help shows it. The help does not show 0.
-func formatInt(n int64) string {
+// formatNonZero returns a default as the help shows it. The help does not show 0.
+func formatNonZero(n int64) string {
 	if n == 0 {
 		return ""
 	}
@@ -96,14 +96,14 @@ func (l *stringsValue) Set(value string) error {
 func (l *stringsValue) String() string { return strings.Join(l.values, " ") }
 func (l *stringsValue) Get() any       { return l.values }
 
-// Source says where the value of a flag comes from.
-type Source int
+// FlagSource says where the value of a flag comes from.
+type FlagSource int
 
 // Values of Source. A later one has priority over an earlier one.
 const (
-	FromDefault Source = iota
+	FromDefault FlagSource = iota
 	FromConfig
-	FromVariable
+	FromEnv
 	FromCommandLine
 )
 
@@ -112,44 +112,44 @@ const (
 // lacks one of the flags, its variable stays as it is.
 func (c *Call) Bind(flags Flags) {
 	for _, f := range flags {
-		if c.invocation == nil || !c.invocation.flags.has(f.name) {
+		if c.invocation == nil || !c.invocation.acceptedFlags.has(f.name) {
 			continue
 		}
 
 		f.storeValue(c.flagValues)
-		if f.setAnywhere != nil {
-			*f.setAnywhere = c.flagSources[f.name] >= FromConfig
+		if f.wasSet != nil {
+			*f.wasSet = c.flagSources[f.name] >= FromConfig
 		}
-		if f.setOutsideConfig != nil {
-			*f.setOutsideConfig = c.flagSources[f.name] >= FromVariable
+		if f.wasSetOutsideConfig != nil {
+			*f.wasSetOutsideConfig = c.flagSources[f.name] >= FromEnv
 		}
-		if f.setOnCommandLine != nil {
-			*f.setOnCommandLine = c.flagSources[f.name] == FromCommandLine
+		if f.wasSetOnCommandLine != nil {
+			*f.wasSetOnCommandLine = c.flagSources[f.name] == FromCommandLine
 		}
 	}
 }
 
-// Setting is the value of a flag in one call, as text.
-type Setting struct {
-	Flag     string
-	Variable string // the flag's environment variable, if it has one
-	Value    string
-	Source   Source
+// FlagSetting is the value of a flag in one call, as text.
+type FlagSetting struct {
+	Flag   string
+	EnvVar string // the flag's environment variable, if it has one
+	Value  string
+	Source FlagSource
 }
 
-// Settings returns the value of each flag, and where that value comes from.
-func (c *Call) Settings(flags Flags) []Setting {
-	all := make([]Setting, len(flags))
+// FlagSettings returns the value of each flag, and where that value comes from.
+func (c *Call) FlagSettings(flags Flags) []FlagSetting {
+	all := make([]FlagSetting, len(flags))
 	for i, f := range flags {
-		all[i] = Setting{Flag: f.name, Variable: f.envVar, Value: c.flagValues.String(f.name), Source: c.flagSources[f.name]}
+		all[i] = FlagSetting{Flag: f.name, EnvVar: f.envVar, Value: c.flagValues.String(f.name), Source: c.flagSources[f.name]}
 	}
 	return all
 }
 
-// FirstGiven returns the first of the flags that the command line or the environment sets, as in "--name". It
+// FirstGivenFlag returns the first of the flags that the command line or the environment sets, as in "--name". It
 // returns "" if there is none.
-func (c *Call) FirstGiven(flags Flags) string {
-	i := slices.IndexFunc(flags, func(f Flag) bool { return c.flagSources[f.name] >= FromVariable })
+func (c *Call) FirstGivenFlag(flags Flags) string {
+	i := slices.IndexFunc(flags, func(f Flag) bool { return c.flagSources[f.name] >= FromEnv })
 	if i < 0 {
 		return ""
 	}

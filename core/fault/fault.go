@@ -37,13 +37,13 @@ const (
 // Error is an error with a code and an exit code. Hint says what a person can do. It is printed on
 // its own line.
 type Error struct {
-	Code string
-	Exit int
-	Msg  string
-	Hint string
-	// steps is the source of Hint, or nil if the hint is only text.
-	steps []remedy.Step
-	Err   error // the cause, for errors.Is and errors.As; Msg already contains its text
+	Code       string
+	ExitStatus int
+	Msg        string
+	Hint       string
+	// remedySteps is the source of Hint, or nil if the hint is only text.
+	remedySteps []remedy.Step
+	Err         error // the cause, for errors.Is and errors.As; Msg already contains its text
 }
 
 func (e *Error) Error() string { return e.Msg }
@@ -52,14 +52,14 @@ func (e *Error) Unwrap() error { return e.Err }
 // New returns an Error. If the format has a %w verb, Err is its argument.
 func New(exit int, code, format string, args ...any) *Error {
 	wrapped := fmt.Errorf(format, args...)
-	return &Error{Code: code, Exit: exit, Msg: wrapped.Error(), Err: errors.Unwrap(wrapped)}
+	return &Error{Code: code, ExitStatus: exit, Msg: wrapped.Error(), Err: errors.Unwrap(wrapped)}
 }
 
 // WithHint returns a copy of the error with a hint.
 func (e *Error) WithHint(format string, args ...any) *Error {
 	c := *e
 	c.Hint = fmt.Sprintf(format, args...)
-	c.steps = nil
+	c.remedySteps = nil
 	return &c
 }
 
@@ -67,7 +67,7 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 func (e *Error) WithSteps(steps ...remedy.Step) *Error {
 	c := *e
 	c.Hint = remedy.Hint(steps...)
-	c.steps = steps
+	c.remedySteps = steps
 	return &c
 }
 
@@ -78,10 +78,10 @@ func (e *Error) AddSteps(steps ...remedy.Step) *Error {
 
 // Steps returns a copy of the hint's steps. A hint that is only text gives steps without commands.
 func (e *Error) Steps() []remedy.Step {
-	if e.steps == nil {
+	if e.remedySteps == nil {
 		return remedy.FromText(e.Hint)
 	}
-	return slices.Clone(e.steps)
+	return slices.Clone(e.remedySteps)
 }
 
 // SuggestedBy turns text that fleet did not write into a hint that names its author, such as "the plane
@@ -116,7 +116,7 @@ func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, fo
 // to exit.
 var ErrSignal = fmt.Errorf("%w by a signal", context.Canceled)
 
-// ErrReadInterrupted means that a signal ended the wait for a file (see textfile.Open). The reader can notice the
+// ErrReadInterrupted means that a signal ended the wait for a file (see textfile.OpenInterruptible). The reader can notice the
 // signal before the command's context is canceled, so this error may be the only sign of it. A caller that skips
 // unreadable files must therefore return this error, and one that adds text must wrap it.
 var ErrReadInterrupted = fmt.Errorf("%w while reading a file", context.Canceled)
@@ -137,8 +137,8 @@ func Of(err error) *Error {
 		c.Msg = err.Error()
 		return &c
 	case errors.Is(err, context.Canceled):
-		return &Error{Code: CodeCanceled, Exit: Interrupted, Msg: "interrupted", Err: err}
+		return &Error{Code: CodeCanceled, ExitStatus: Interrupted, Msg: "interrupted", Err: err}
 	default:
-		return &Error{Code: CodeFailure, Exit: Failure, Msg: err.Error(), Err: err}
+		return &Error{Code: CodeFailure, ExitStatus: Failure, Msg: err.Error(), Err: err}
 	}
 }

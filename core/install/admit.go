@@ -154,7 +154,7 @@ func (op *installer) deleteNewRecord(ctx context.Context, cause error) error {
 		return cause
 	}
 
-	if f.Exit != fault.NotYet {
+	if f.ExitStatus != fault.NotYet {
 		ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
 		defer cancel()
 

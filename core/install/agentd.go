@@ -38,7 +38,7 @@ func (e *NotSignersError) Error() string {
 func (e *Env) RemoveSigners(ctx context.Context, l sshlink.Link, number string, fingerprints []string) error {
 	_, err := e.runAgentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
 	// Whatever fleet does not find on its way to the script has a code of its own.
-	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).Exit != fault.NotFound {
+	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).ExitStatus != fault.NotFound {
 		return err
 	}
 	missing := slices.DeleteFunc(slices.Clone(fingerprints), func(key string) bool { return !strings.Contains(err.Error(), key) })
@@ -76,7 +76,7 @@ shift
 	case err != nil:
 		return nil, err
 	case res.ExitCode == fault.Usage:
-		return nil, tooold.Agent(l.Name, "for this command").WithHint("fleet update %s", l.Machine)
+		return nil, tooold.Agent(l.MachineName, "for this command").WithHint("fleet update %s", l.MachineID)
 	case res.ExitCode != 0:
 		return nil, steps.AgentdError(res)
 	}

@@ -18,7 +18,7 @@ import (
 // link and this install use the same SSH destination.
 func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
 	links, err := op.env.Links.All()
-	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
+	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.MachineID == op.inst.Machine }); i >= 0 {
 		l = links[i]
 	}
 	return l, linkHasDestination(l, op.conn.Destination()), err
@@ -38,7 +38,7 @@ func (op *installer) refuseClone(ctx context.Context) error {
 		return err
 	}
 
-	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).MachineDigest
+	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).OSMachineIDDigest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || (allNew && IsAgentRunning(row)) {
 		return fault.New(fault.Refused, "clone_suspected",

@@ -66,13 +66,13 @@ func (e *Env) newOwnedSSH(host string, flags sshconfig.Flags) *ownedSSH {
 }
 
 // dial opens the connection. If confirm is nil, the keys of all jump hosts must already be pinned.
-func (c *ownedSSH) dial(ctx context.Context, confirm *ssh.Confirmation) error {
+func (c *ownedSSH) dial(ctx context.Context, confirm *ssh.HostKeyOptions) error {
 	conn, err := c.env.Connect(ctx, c.host, c.flags, confirm)
 	if err != nil {
 		return err
 	}
 	c.Conn = conn
-	if !conn.Pinned { // the step "host-key" continues
+	if !conn.WasPinned { // the step "host-key" continues
 		return nil
 	}
 	return c.becomeRootIfNeeded(ctx)
@@ -91,12 +91,12 @@ func (c *ownedSSH) becomeRootIfNeeded(ctx context.Context) error {
 	return err
 }
 
-// markSudo tells the agent that people come through sudo. See agentpath.SudoFile.
+// markSudo tells the agent that people come through sudo. See agentpath.SudoAccessMarkerFile.
 func markSudo(ctx context.Context, inst *steps.Installation) error {
 	if !inst.Conn.Destination().Sudo {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.SudoFile), []byte("\n"), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.SudoAccessMarkerFile), []byte("\n"), 0o600, false)
 	return err
 }
 
@@ -112,7 +112,7 @@ func (c *ownedSSH) TryLock(ctx context.Context, data string) error {
 	if err != nil {
 		return err
 	}
-	return lock.ScriptError(res.ExitCode, res.Stderr)
+	return lock.ScriptError(res.ExitCode, res.StderrTail)
 }
 
 // borrowedSSH is an SSH connection that belongs to the caller and outlives the operation.
@@ -136,7 +136,7 @@ rm -f "$1/install.lock"`
 
 // TryLock takes the lock with a separate shell, which unlock ends.
 func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
-	shell, err := c.OpenStream(ctx, hostshell.Script{Args: []string{data}, Body: holdLockScript})
+	shell, err := c.OpenScriptStream(ctx, hostshell.Script{Args: []string{data}, Body: holdLockScript})
 	if err != nil {
 		return err
 	}

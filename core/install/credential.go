@@ -21,7 +21,7 @@ import (
 // The order matters, because agentd tests the proxy by connecting to the plane, whose URL and trust roots
 // arrive with the credential.
 func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, string, error) {
-	if err := op.conn.StartGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
+	if err := op.conn.StartSudoGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
 		return false, "", err
 	}
 	if err := markSudo(ctx, op.inst); err != nil {
@@ -80,7 +80,7 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 		return false, "", err
 	}
 
-	_, err = op.inst.Remote.RunChecked(ctx, false, hostshell.Script{
+	_, err = op.inst.Remote.RunForOutput(ctx, false, hostshell.Script{
 		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.ReplacePlane)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
@@ -131,10 +131,10 @@ func (op *installer) saveLoginEnvironment(ctx context.Context) (note string, err
 		Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,
 	})
-	if err != nil || ssh.LoginErr(res) == nil {
+	if err != nil || ssh.AgentdLoginError(res) == nil {
 		return "", err
 	}
-	return "cannot save the environment variables of this SSH login, so orders will not get them: " + ssh.LoginErr(res).Error(), nil
+	return "cannot save the environment variables of this SSH login, so orders will not get them: " + ssh.AgentdLoginError(res).Error(), nil
 }
 
 // withSecret passes a secret to a script on standard input, so that it does not appear in the process

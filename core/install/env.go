@@ -80,7 +80,7 @@ type Options struct {
 	Labels  map[string]string
 	Scope   string // user | system | "" to choose automatically
 	Manager string // a plugin's name, or "auto"
-	Confirm ssh.Confirmation
+	Confirm ssh.HostKeyOptions
 	// Sudo selects root's agent, which is reached from the login through sudo.
 	Sudo bool
 	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already

@@ -47,7 +47,7 @@ func findScope(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpat
 }
 
 func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]foundInstallation, error) {
-	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
+	b, err := c.RunForOutput(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.ScopeSystem].Data, dirsByScope[agentpath.ScopeUser].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 
@@ -77,9 +77,9 @@ func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", nil
-	case l.Machine == "" && len(all) == 1:
+	case l.MachineID == "" && len(all) == 1:
 		return all[0].scope, nil
-	case l.Machine == "":
+	case l.MachineID == "":
 		return "", fault.New(fault.Refused, "two_installations", "the account has two installations, one with scope user and one with scope system").
 			WithHint("choose one with --scope, or remove one with fleet uninstall")
 	}
@@ -88,9 +88,9 @@ func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	for _, in := range all {
 		fit := 0
 		switch {
-		case in.machine == l.Machine && in.scope == l.Scope:
+		case in.machine == l.MachineID && in.scope == l.Scope:
 			fit = 3
-		case in.machine == l.Machine:
+		case in.machine == l.MachineID:
 			fit = 2
 		case in.machine == "" && (l.Scope == "" || in.scope == l.Scope):
 			fit = 1
@@ -102,14 +102,14 @@ func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	}
 
 	if best == 0 {
-		what := "has no credential, so it is not machine " + l.Machine // an unfinished installation in another scope (user or system)
+		what := "has no credential, so it is not machine " + l.MachineID // an unfinished installation in another scope (user or system)
 		for _, in := range all {
 			if in.machine != "" {
-				what = fmt.Sprintf("is machine %s, not %s", in.machine, l.Machine)
+				what = fmt.Sprintf("is machine %s, not %s", in.machine, l.MachineID)
 			}
 		}
 		return "", fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination %s", what).
-			WithHint("to set the correct destination, run: fleet host link %s HOST", l.Machine)
+			WithHint("to set the correct destination, run: fleet host link %s HOST", l.MachineID)
 	}
 
 	return scope, nil

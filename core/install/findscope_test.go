@@ -12,7 +12,7 @@ import (
 
 func TestLocateChoosesInstallationOfMachine(t *testing.T) {
 	const none = "-" // no installation
-	a, b := sshlink.Link{Machine: "m_a", Scope: "system"}, sshlink.Link{Machine: "m_b", Scope: "user"}
+	a, b := sshlink.Link{MachineID: "m_a", Scope: "system"}, sshlink.Link{MachineID: "m_b", Scope: "user"}
 	for name, x := range map[string]struct {
 		system, user string // the machine in the credential, "" without a credential
 		link         sshlink.Link
@@ -21,7 +21,7 @@ func TestLocateChoosesInstallationOfMachine(t *testing.T) {
 		"nothing is installed":                   {none, none, a, "", ""},
 		"two machines, the first is named":       {"m_a", "m_b", a, "system", ""},
 		"two machines, the second is named":      {"m_a", "m_b", b, "user", ""},
-		"two machines, before the link exists":   {"m_a", "m_b", sshlink.Link{Machine: "m_b"}, "user", ""},
+		"two machines, before the link exists":   {"m_a", "m_b", sshlink.Link{MachineID: "m_b"}, "user", ""},
 		"the machine has changed its scope":      {"m_b", none, b, "system", ""},
 		"the credential is lost":                 {"m_a", "", b, "user", ""},
 		"both credentials are lost":              {"", "", b, "user", ""},

@@ -13,7 +13,7 @@ import (
 // firstContact has the steps "connect" and "host-key" of the operations that may meet a host for the first time.
 type firstContact struct {
 	conn    *ownedSSH
-	confirm ssh.Confirmation
+	confirm ssh.HostKeyOptions
 	doc     *wire.Install
 }
 
@@ -26,17 +26,17 @@ func (c firstContact) connect(ctx context.Context) (bool, string, error) {
 }
 
 func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) {
-	if c.conn.Pinned {
+	if c.conn.WasPinned {
 		c.doc.Matched.HostKey = true
 		return true, "pinned", nil
 	}
 
-	by, err := c.conn.env.DecideHostKey(ctx, c.conn.SeenKey(), c.confirm)
+	by, err := c.conn.env.DecideHostKey(ctx, c.conn.SeenHostKey(), c.confirm)
 	if err != nil {
 		return false, "", err
 	}
 
-	if err := c.conn.ConfirmHostKey(ctx, by); err != nil {
+	if err := c.conn.PinHostKey(ctx, by); err != nil {
 		return false, "", err
 	}
 
@@ -46,7 +46,7 @@ func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) 
 
 // recordLogin notes in the result document that the account has logged in, and which key the host has shown.
 func recordLogin(doc *wire.Install, conn *ssh.Conn) {
-	doc.HostKey = keyDoc(conn.SeenKey())
+	doc.HostKey = keyDoc(conn.SeenHostKey())
 	doc.Matched.Account = true
 }
 
@@ -54,15 +54,15 @@ func recordLogin(doc *wire.Install, conn *ssh.Conn) {
 func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.UnwrapCertificate(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}
-	for _, e := range m.Evidence {
-		d.Evidence = append(d.Evidence, wire.KeyEvidence{Kind: e.Kind, File: e.File, Line: e.Line, Expected: e.Expected})
+	for _, e := range m.KnownHostsEvidence {
+		d.Evidence = append(d.Evidence, wire.KeyEvidence{Kind: e.Kind, File: e.File, Line: e.Line, Expected: e.ExpectedFingerprint})
 	}
 	return d
 }
 
 // jumpDoc describes a jump host, its key and how the key was confirmed, for --json output.
 func jumpDoc(m hostkey.SeenKey, by string, err error) wire.JumpHost {
-	d := wire.JumpHost{Host: m.Host, HostKey: keyDoc(m), ConfirmedBy: by}
+	d := wire.JumpHost{Host: m.DisplayAddress, HostKey: keyDoc(m), ConfirmedBy: by}
 	switch {
 	case err != nil:
 		d.ConfirmedBy = ""

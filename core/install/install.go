@@ -49,10 +49,10 @@ type installer struct {
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	env := *e
 	p := env.NewProgress(o.Host)
-	env.OnJumpKey = func(m hostkey.SeenKey, by string, err error) {
+	env.OnJumpHostKey = func(m hostkey.SeenKey, by string, err error) {
 		p.Result.Jumps = append(p.Result.Jumps, jumpDoc(m, by, err))
-		if e.OnJumpKey != nil {
-			e.OnJumpKey(m, by, err)
+		if e.OnJumpHostKey != nil {
+			e.OnJumpHostKey(m, by, err)
 		}
 	}
 
@@ -95,13 +95,13 @@ func (op *installer) handleFailure(ctx context.Context, step string, err error) 
 		err = fmt.Errorf("%s: %w", step, err)
 	}
 	if op.inst != nil && fapolicyd.MayHaveCaused(err.Error()) && runsFapolicyd(ctx, op.conn.Conn) {
-		err = fault.Of(err).WithHint("%s", fapolicyd.Hint(op.inst.Dirs.Data))
+		err = fault.Of(err).WithHint("%s", fapolicyd.AllowDirHint(op.inst.Dirs.Data))
 	}
 
 	// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
 	// which does not indicate that the new version is broken.
 	started := step == "service" || step == "first-check"
-	if started && fault.Of(err).Exit != fault.Refused {
+	if started && fault.Of(err).ExitStatus != fault.Refused {
 		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.rollbackVersion, To: op.artifact.ID}
 		err = change.Undo(ctx, err)
 	}

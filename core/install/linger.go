@@ -33,7 +33,7 @@ func (op *installer) lingerAsRoot(ctx context.Context) {
 	err := root.dial(ctx, nil)
 	if err == nil {
 		script := hostshell.Script{Body: `loginctl enable-linger "$1"`, Args: []string{strconv.Itoa(op.inst.Facts.UID)}}
-		_, err = hostshell.OutputOf(root.Run(ctx, script))
+		_, err = hostshell.StdoutOrError(root.Run(ctx, script))
 	}
 
 	switch {

@@ -19,7 +19,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return sshlink.Link{}, err
 	}
 
-	m := e.newLinkedMachine(sshlink.Link{Machine: row.ID, Host: hostArg})
+	m := e.newLinkedMachine(sshlink.Link{MachineID: row.ID, Host: hostArg})
 	if sudo {
 		m.link = m.link.WithSudo()
 	}
@@ -49,8 +49,8 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 // newLink returns a link to an installation. `version` is the content hash of the installed version.
 func newLink(inst *steps.Installation, row wire.Machine, version string) sshlink.Link {
 	dest := inst.Conn.Destination()
-	l := sshlink.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
-		DataDir: inst.Dirs.Data, RuntimeDir: inst.Dirs.Runtime, Scope: inst.Scope, ServiceManager: inst.ManagerName(), Artifact: version,
+	l := sshlink.Link{MachineID: row.ID, MachineName: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
+		DataDir: inst.Dirs.Data, RuntimeDir: inst.Dirs.Runtime, Scope: inst.Scope, ServiceManager: inst.ManagerName(), ArtifactHash: version,
 		LastResult: "ok", LastResultAt: wire.TimeTextOf(time.Now())}
 	if dest.Sudo {
 		return l.WithSudo()

@@ -106,8 +106,8 @@ func (m *linkedMachine) connectOver(ctx context.Context, borrowed *ssh.Conn, ope
 func (m *linkedMachine) findInstallation(ctx context.Context, conn sshConnection, open openFunc) (bool, string, error) {
 	login := conn.current()
 	recordLogin(m.progress.Result, login)
-	if !login.Pinned {
-		return false, "", ssh.UnconfirmedError(login)
+	if !login.WasPinned {
+		return false, "", ssh.UnconfirmedHostKeyError(login)
 	}
 
 	m.progress.Result.Matched.HostKey = true
@@ -126,12 +126,12 @@ func (m *linkedMachine) verifyIdentity(ctx context.Context) (id wire.Identity, e
 		if id, err = m.inst.Identity(ctx); err != nil {
 			return false, "", err
 		}
-		if err := agentclient.VerifyIdentity(id, m.link.Machine, m.inst.Facts.UID); err != nil {
+		if err := agentclient.VerifyIdentity(id, m.link.MachineID, m.inst.Facts.UID); err != nil {
 			return false, "", err
 		}
-		m.inst.Machine = m.link.Machine
+		m.inst.Machine = m.link.MachineID
 		m.progress.Result.Matched.PlaneRow = true
-		return false, m.link.Machine, m.env.learnAudienceKey(id)
+		return false, m.link.MachineID, m.env.learnAudienceKey(id)
 	})
 
 	return id, err
@@ -159,9 +159,9 @@ func (m *linkedMachine) mayRepairWhileDown(ctx context.Context, err error) bool 
 // verifyIdentityOnDisk is the fallback for verifyIdentity when agentd does not answer. It checks that the account owns the
 // credential file, and that the file contains the linked machine's ID.
 func (m *linkedMachine) verifyIdentityOnDisk(ctx context.Context) error {
-	machine := m.link.Machine
+	machine := m.link.MachineID
 	return m.progress.RunStep(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
-		b, err := m.inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
+		b, err := m.inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
 [ -O "$1/credential" ] || exit 1
 ` + steps.PrintMachineIDCommand + ` "$1/credential" | head -n 1`})
 		if err != nil {
@@ -180,7 +180,7 @@ func (m *linkedMachine) verifyIdentityOnDisk(ctx context.Context) error {
 
 // recordVersion stores in the link which version the machine runs.
 func (m *linkedMachine) recordVersion(ctx context.Context, id string) error {
-	return m.env.Links.Update(ctx, m.link.Machine, func(l *sshlink.Link) { l.Artifact = id })
+	return m.env.Links.Update(ctx, m.link.MachineID, func(l *sshlink.Link) { l.ArtifactHash = id })
 }
 
 // learnAudienceKey saves, on the workstation, the audience and key that identify this machine in signed orders.

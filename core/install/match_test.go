@@ -73,7 +73,7 @@ func installerOf(t *testing.T, conn steps.Connection) *installer {
 }
 
 func linkedOf(op *installer) *linkedMachine {
-	m := op.env.newLinkedMachine(sshlink.Link{Machine: "m_1"})
+	m := op.env.newLinkedMachine(sshlink.Link{MachineID: "m_1"})
 	m.inst = op.inst
 	return m
 }
@@ -118,7 +118,7 @@ func TestOnlyMatchingAgentThatFailedIsRepaired(t *testing.T) { // R4, R5, R29
 		"deleted":          {own, wire.CodeRevoked, false},
 	} {
 		m := linkedOf(installerOf(t, toShell{}))
-		m.link.Machine = own
+		m.link.MachineID = own
 		m.inst.DiskState.HasStopLatch = c.latched
 		if err := os.WriteFile(m.inst.Dirs.Data+"/credential", fmt.Appendf(nil, "{\"machine\":%q}\n", c.onDisk), 0o600); err != nil {
 			t.Fatal(err)

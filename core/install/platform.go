@@ -32,17 +32,17 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 		return fault.New(fault.Refused, code, format, args...).WithHint("%s", hint)
 	}
 	for _, t := range []string{"tar", "gzip"} {
-		if !f.Tools[t] {
+		if !f.InstalledTools[t] {
 			return refuse("missing_tool", "install "+t+" on the machine", "the machine has no %s", t)
 		}
 	}
 
-	if !f.Tools["sha256sum"] && !f.Tools["shasum"] && !f.Tools["openssl"] {
+	if !f.InstalledTools["sha256sum"] && !f.InstalledTools["shasum"] && !f.InstalledTools["openssl"] {
 		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine needs sha256sum, shasum or openssl, but none is installed")
 	}
 
 	if scope == agentpath.ScopeSystem {
-		if f.UID != 0 && !f.CanSudo {
+		if f.UID != 0 && !f.HasPasswordlessSudo {
 			return refuse("no_root",
 				"use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password",
 				"--scope system requires root, but %s is not root on the machine", f.User)
@@ -51,17 +51,17 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	}
 
 	what, where := "the home directory "+f.Home, f.Home
-	if f.BaseDir != "" && f.BaseDir != f.Home {
-		what, where = f.BaseDir, f.BaseDir
+	if f.ExistingBaseDir != "" && f.ExistingBaseDir != f.Home {
+		what, where = f.ExistingBaseDir, f.ExistingBaseDir
 	}
 
 	switch {
 	case f.HomeMissing && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
-	case f.BaseReadOnly && f.BaseOwnedByOther && strings.HasPrefix(where, f.Home+"/"):
+	case f.BaseUnwritable && f.BaseOwnedByOther && strings.HasPrefix(where, f.Home+"/"):
 		return refuse("home_read_only", "use --scope system, or run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", f.User, where}),
 			"%s belongs to another account", where)
-	case f.BaseReadOnly:
+	case f.BaseUnwritable:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.BaseNoExec:
 		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec",
@@ -75,10 +75,10 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 func checkSpace(f *hostshell.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
-		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.BaseDir, f.FreeKiB>>10, minFreeKiB>>10).
+		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.ExistingBaseDir, f.FreeKiB>>10, minFreeKiB>>10).
 			WithHint("free some space there")
 	case f.FreeInodes >= 0 && f.FreeInodes < minFreeInodes:
-		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.BaseDir, f.FreeInodes, minFreeInodes).
+		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.ExistingBaseDir, f.FreeInodes, minFreeInodes).
 			WithHint("remove some files there")
 	}
 	return nil

@@ -44,7 +44,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 
 	to := steps.ArchivePath(data, art)
 	size := art.Manifest.Archive.Size
-	holder, lockErr := c.RunOK(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
+	holder, lockErr := c.RunForOutput(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
 
 	how, err = c.upload(ctx, to, f, size)
 	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a Tryout has no lock file
@@ -53,7 +53,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 
 	var best int64
 	stalls := 0
-	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveTimeout); n++ {
+	for n := 2; err != nil && ctx.Err() == nil && !c.PingOrClose(aliveTimeout); n++ {
 		if stalls == maxStalls {
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
@@ -109,7 +109,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 			break
 		}
 
-		if f := fault.Of(err); f.Exit != fault.Unreachable || wire.IsLoginRefusal(f.Code) || time.Now().After(end) {
+		if f := fault.Of(err); f.ExitStatus != fault.Unreachable || wire.IsLoginRefusal(f.Code) || time.Now().After(end) {
 			return nil, err
 		}
 
@@ -126,7 +126,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		return nil, err
 	}
 
-	return res.Stdout, lock.ScriptError(res.ExitCode, res.Stderr)
+	return res.Stdout, lock.ScriptError(res.ExitCode, res.StderrTail)
 }
 
 // fillGapScript writes its input into the file $1, from block number $3 on. $2 is the size of a block. It captures
@@ -148,7 +148,7 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 
 	progress := &progressWriter{kept, f.Size(), c.env.OnUploadProgress}
 	for _, g := range gaps {
-		_, err := c.RunOK(ctx, hostshell.Script{
+		_, err := c.RunForOutput(ctx, hostshell.Script{
 			Body:      fillGapScript,
 			Args:      []string{partial, strconv.Itoa(resumeBlock), strconv.FormatInt(g.offset/resumeBlock, 10)},
 			Stdin:     io.TeeReader(io.NewSectionReader(f, g.offset, g.length), progress),
@@ -198,7 +198,7 @@ func (c *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
 
-	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepBlocksScript})
+	out, err := c.RunForOutput(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, InlineStdin: sums, Body: keepBlocksScript})
 	if err != nil {
 		return nil, err
 	}

@@ -37,7 +37,7 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 		return doc, err
 	}
 
-	if err := e.Links.ForgetKey(l.Machine); err != nil { // the next connection shows whether that version signs
+	if err := e.Links.ForgetKey(l.MachineID); err != nil { // the next connection shows whether that version signs
 		return doc, err
 	}
 

@@ -23,7 +23,7 @@ type hostSearch struct {
 
 // newHostSearch collects the facts about the host, and computes where its installations can be.
 func (e *Env) newHostSearch(ctx context.Context, conn sshConnection, link sshlink.Link) (*hostSearch, error) {
-	facts, err := conn.current().Facts(ctx)
+	facts, err := conn.current().CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 	s := steps.Sites{DirsByScope: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
 	facts := agentpath.Facts{Scope: agentpath.ScopeUser, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
-		DataHome: f.DataHome, MachineID: f.MachineID, HasRunUserDir: f.HasRunUserDir}
+		DataHome: f.EffectiveDataHome, OSMachineID: f.OSMachineID, HasRunUserDir: f.HasRunUserDir}
 	computed, err := agentpath.Resolve(facts)
 	if err != nil {
 		return s, err
@@ -131,7 +131,7 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 
 	facts.ExistingDataDir = all.DataDirOf(host, linked...)
 	switch {
-	case all.HasDataDir(wanted) && path.Base(wanted) == host.MachineDigest:
+	case all.HasDataDir(wanted) && path.Base(wanted) == host.OSMachineIDDigest:
 		facts.ExistingDataDir = wanted
 	case all.HasDataDir(computed.Data):
 		facts.ExistingDataDir = computed.Data
@@ -139,7 +139,7 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 		s.OtherHosts = all
 	}
 
-	s.ConflictingHost = all.ConflictingHost(host, facts.ExistingDataDir)
+	s.ConflictingHost = all.OtherHostRunning(host, facts.ExistingDataDir)
 	for _, facts.Scope = range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
 		if s.DirsByScope[facts.Scope], err = agentpath.Resolve(facts); err != nil {
 			return s, err

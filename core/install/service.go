@@ -218,7 +218,7 @@ func (op *installer) setListenAddress(ctx context.Context) (changed bool, err er
 		return false, nil
 	}
 
-	file := path.Join(op.inst.Dirs.Data, agentpath.ListenFile)
+	file := path.Join(op.inst.Dirs.Data, agentpath.ListenAddressFile)
 	if op.opts.Listen != "off" {
 		if changed, err = op.inst.Remote.WriteFile(ctx, file, []byte(op.opts.Listen+"\n"), 0o600, false); err != nil {
 			return false, fmt.Errorf("cannot write the agent's listen address: %w", err)

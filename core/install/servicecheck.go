@@ -37,7 +37,7 @@ done`
 
 // checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
+func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
@@ -114,7 +114,7 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 }
 
 func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
-	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ] || [ -L "$2" ]`, Args: []string{fapolicyd.PIDFile, fapolicyd.UnitLink}})
+	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ] || [ -L "$2" ]`, Args: []string{fapolicyd.PIDFile, fapolicyd.ActiveUnitSymlink}})
 	return err == nil && r.ExitCode == 0
 }
 
@@ -122,6 +122,6 @@ func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
 func (t *tester) testFapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
 	begin := time.Now()
 	if runsFapolicyd(ctx, conn) {
-		t.addStep("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.Hint(dirs.Data))
+		t.addStep("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.AllowDirHint(dirs.Data))
 	}
 }

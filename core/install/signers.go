@@ -95,7 +95,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 
 // hasAcceptedList reports whether the machine has accepted the list.
 func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamList) bool {
-	text, _ := op.readSigners(ctx, agentpath.TeamListFile) // a file that cannot be read has no record
+	text, _ := op.readSigners(ctx, agentpath.TeamListNumberFile) // a file that cannot be read has no record
 	var records map[string]signerfile.TeamRecord
 	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number
 }

@@ -34,7 +34,7 @@ func machineOnLoopback(t *testing.T) *installer {
 	}
 	t.Cleanup(func() { s.Close() })
 
-	conn, err := ssh.Dial(t.Context(), ssh.Params{
+	conn, err := ssh.Dial(t.Context(), ssh.DialParams{
 		Config: &sshconfig.Config{
 			Alias:           "box",
 			HostName:        "127.0.0.1",
@@ -52,11 +52,11 @@ func machineOnLoopback(t *testing.T) *installer {
 	}
 	t.Cleanup(func() { conn.Close() })
 
-	if err := conn.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := conn.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
-	facts, err := conn.Facts(t.Context())
+	facts, err := conn.CollectFacts(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,9 +19,9 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) 
 	if err != nil {
 		return err
 	}
-	disk, err := conn.Facts(ctx, hostshell.AskRootDir(dirs.Data))
+	disk, err := conn.CollectFacts(ctx, hostshell.CheckDirForRoot(dirs.Data))
 	if err == nil {
-		disk.CanSudo, disk.GitVersion = f.CanSudo, f.GitVersion
+		disk.HasPasswordlessSudo, disk.GitVersion = f.HasPasswordlessSudo, f.GitVersion
 		*f = *disk
 	}
 	return err
@@ -34,16 +34,16 @@ const ownAccountHint = "use --scope user, without --sudo, for an agent in your o
 // checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
 func checkSystemDisk(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
-	if !f.BaseReadOnly {
+	if !f.BaseUnwritable {
 		hint += ", as root with:\n" + execMount
 	}
 
 	hint += "\nor " + ownAccountHint
 	switch {
-	case f.BaseReadOnly:
-		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.BaseDir).WithHint("%s", hint)
+	case f.BaseUnwritable:
+		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.ExistingBaseDir).WithHint("%s", hint)
 	case f.BaseNoExec:
-		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.BaseDir).WithHint("%s", hint)
+		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.ExistingBaseDir).WithHint("%s", hint)
 	}
 
 	return nil
@@ -51,7 +51,7 @@ func checkSystemDisk(f *hostshell.Facts) error {
 
 // checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
+func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
@@ -65,12 +65,12 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 	}
 
 	for _, f := range rendered.Files {
-		disk, err := conn.Facts(ctx, hostshell.AskRootDir(path.Dir(f.Path)))
+		disk, err := conn.CollectFacts(ctx, hostshell.CheckDirForRoot(path.Dir(f.Path)))
 		if err != nil {
 			return err
 		}
-		if disk.BaseReadOnly {
-			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.BaseDir).
+		if disk.BaseUnwritable {
+			return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s is read-only", disk.ExistingBaseDir).
 				WithHint(ownAccountHint)
 		}
 	}

@@ -23,15 +23,15 @@ import (
 )
 
 // ProbeRunner runs the person's probe plugins on a host. It returns the findings, keyed by probe name.
-type ProbeRunner func(ctx context.Context, h *hostshell.Remote) (map[string][]sdk.Finding, error)
+type ProbeRunner func(ctx context.Context, h *hostshell.PluginHost) (map[string][]sdk.Finding, error)
 
 // Test checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
 // confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
-func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation, scope string, probes ProbeRunner) (*wire.Test, error) {
+func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.Test, error) {
 	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
 	own := *e
 	t := &tester{Env: &own, doc: doc, keyCheckStart: time.Now()}
-	own.OnJumpKey = t.recordJumpHost
+	own.OnJumpHostKey = t.recordJumpHost
 
 	conn, err := t.testConnect(ctx, hostArg, flags, by)
 	if err != nil {
@@ -45,8 +45,8 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	}
 
 	scope = cmp.Or(scope, steps.DefaultScope(facts))
-	h := hostshell.NewRemote(conn, facts)
-	if conn.Pinned {
+	h := hostshell.NewPluginHost(conn, facts)
+	if conn.WasPinned {
 		h.Phase = sdk.PhaseExamine
 	}
 
@@ -114,12 +114,12 @@ func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
 	d := jumpDoc(m, by, err)
 	t.doc.Jumps = append(t.doc.Jumps, d)
 
-	detail := m.Host + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
+	detail := m.DisplayAddress + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
 	if err == nil {
 		detail += ", " + d.ConfirmedBy
 	}
 
-	for _, ev := range m.Evidence {
+	for _, ev := range m.KnownHostsEvidence {
 		detail += "; " + ev.String()
 	}
 	if err == nil {
@@ -131,7 +131,7 @@ func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
 	t.addStep("jump-host-key", wire.StepFailed, begin, detail+"; "+f.Msg, f.Hint)
 }
 
-func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation) (*ssh.Conn, error) {
+func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions) (*ssh.Conn, error) {
 	begin := time.Now()
 	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
@@ -145,19 +145,19 @@ func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfi
 	}
 
 	t.addStep("connect", wire.StepOK, begin, conn.Config.String(), "")
-	t.doc.HostKey, t.doc.Pinned = keyDoc(conn.SeenKey()), conn.Pinned
+	t.doc.HostKey, t.doc.Pinned = keyDoc(conn.SeenHostKey()), conn.WasPinned
 	detail := t.doc.HostKey.Type + " " + t.doc.HostKey.Fingerprint
-	if conn.Pinned {
+	if conn.WasPinned {
 		t.addStep("host-key", wire.StepOK, begin, detail+", pinned", "")
 		return conn, nil
 	}
 
-	for _, ev := range conn.Evidence {
+	for _, ev := range conn.KnownHostsEvidence {
 		detail += "; " + ev.String()
 	}
 
-	if len(by.Fingerprints) > 0 || by.Trust != "" {
-		how, err := t.DecideHostKey(ctx, conn.SeenKey(), by)
+	if len(by.Fingerprints) > 0 || by.TrustSource != "" {
+		how, err := t.DecideHostKey(ctx, conn.SeenHostKey(), by)
 		if err == nil {
 			t.addStep("host-key", wire.StepOK, begin, detail+", confirmed by "+how+", not pinned yet", "")
 			return conn, nil
@@ -176,12 +176,12 @@ func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfi
 
 func (t *tester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
-	asks := []hostshell.ExtraFact{hostshell.AskGit}
+	asks := []hostshell.ExtraFact{hostshell.CheckGitVersion}
 	if scope == agentpath.ScopeSystem {
-		asks = append(asks, hostshell.AskSudo)
+		asks = append(asks, hostshell.CheckPasswordlessSudo)
 	}
 
-	f, err := conn.Facts(ctx, asks...)
+	f, err := conn.CollectFacts(ctx, asks...)
 	if err == nil && (scope == agentpath.ScopeSystem || (scope == "" && f.UID == 0)) {
 		scope = agentpath.ScopeSystem
 		err = measureSystemDisk(ctx, conn, f)
@@ -231,14 +231,14 @@ func (t *tester) testSFTP(ctx context.Context, conn *ssh.Conn) {
 	}
 }
 
-func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs agentpath.Dirs) {
+func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, facts *hostshell.Facts, dirs agentpath.Dirs) {
 	best, scope := 0, string(h.Scope)
 	var unwritable error // the result of checkServiceFiles for the best service manager
 	managers := t.Managers(facts.GOOS, facts.GOARCH)
-	why := managers.Refused
+	why := managers.RefusedWithReasons
 
 	begin := time.Now()
-	for _, name := range managers.Names {
+	for _, name := range managers.UsableNames {
 		begin := time.Now()
 		m, err := t.LaunchManager(ctx, name)
 		if err != nil {
@@ -280,7 +280,7 @@ func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hos
 	}
 }
 
-func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshell.Remote) {
+func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshell.PluginHost) {
 	begin := time.Now()
 	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
@@ -294,7 +294,7 @@ func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshe
 	}
 }
 
-func (t *tester) runProbes(ctx context.Context, h *hostshell.Remote, run ProbeRunner) {
+func (t *tester) runProbes(ctx context.Context, h *hostshell.PluginHost, run ProbeRunner) {
 	begin := time.Now()
 	found, err := run(ctx, h)
 	if err != nil {
@@ -317,7 +317,7 @@ func (t *tester) runProbes(ctx context.Context, h *hostshell.Remote, run ProbeRu
 	}
 }
 
-func (t *tester) testArtifact(ctx context.Context, h *hostshell.Remote, facts *hostshell.Facts) {
+func (t *tester) testArtifact(ctx context.Context, h *hostshell.PluginHost, facts *hostshell.Facts) {
 	begin := time.Now()
 	f, err := h.Facts(ctx)
 	if err != nil {

@@ -75,10 +75,10 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 func (t *Tryout) Close() { t.conn.close() }
 
 // Host returns the remote host on which the plugin is tested.
-func (t *Tryout) Host() *hostshell.Remote { return t.inst.Remote }
+func (t *Tryout) Host() *hostshell.PluginHost { return t.inst.Remote }
 
 func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, string, error) {
-	facts, err := t.conn.Facts(ctx)
+	facts, err := t.conn.CollectFacts(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -163,7 +163,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	}
 
 	if inst.Scope == agentpath.ScopeUser {
-		if _, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
+		if _, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
 	}
@@ -191,7 +191,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
 		root := f.Owner == "root" && t.inst.Facts.UID != 0
-		b, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{f.Path},
+		b, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{f.Path},
 			Body: `d=$(dirname "$1"); until [ -d "$d" ]; do printf '%s\n' "$d"; d=$(dirname "$d"); done`})
 		if err != nil {
 			return err
@@ -226,7 +226,7 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	if on {
 		body = `umask 077; : > "$1"`
 	}
-	_, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{t.spec.Latch}, Body: body})
+	_, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{t.spec.Latch}, Body: body})
 	return err
 }
 
@@ -248,9 +248,9 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
 	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.createdDirs...)
-	out, err := t.inst.Remote.RunChecked(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
-		Input: []byte(strings.Join(lines, "\n") + "\n"),
-		Body: rmtree.ShellFunc + `
+	out, err := t.inst.Remote.RunForOutput(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
+		InlineStdin: []byte(strings.Join(lines, "\n") + "\n"),
+		Body: rmtree.RemoveTreeShellFunc + `
 read -r name
 set --
 while IFS= read -r d; do set -- "$@" "$d"; done
@@ -297,9 +297,9 @@ func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Contex
 			return err
 		}
 		defer c.Close()
-		if !c.Pinned {
+		if !c.WasPinned {
 			return fault.New(fault.HostKey, "host_key_changed",
-				"the transport connected to a host with a different host key: %s", keyDoc(c.SeenKey()).Fingerprint)
+				"the transport connected to a host with a different host key: %s", keyDoc(c.SeenHostKey()).Fingerprint)
 		}
 		conns[i] = c
 	}
@@ -308,7 +308,7 @@ func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Contex
 	for i, c := range conns {
 		both.Go(func() error {
 			word := fmt.Sprintf("%s-%d", t.name, i)
-			b, err := c.RunOK(ctx, hostshell.Script{Input: []byte(word), Body: `cat`})
+			b, err := c.RunForOutput(ctx, hostshell.Script{InlineStdin: []byte(word), Body: `cat`})
 			if err == nil && string(b) != word {
 				err = fmt.Errorf("the connection returned %q instead of %q", b, word)
 			}

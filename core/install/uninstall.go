@@ -35,7 +35,7 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, err
 		return op.progress.Result, err
 	}
 
-	return op.progress.Result, e.Links.Forget(ctx, l.Machine)
+	return op.progress.Result, e.Links.Forget(ctx, l.MachineID)
 }
 
 // open is the openFunc of an uninstall.
@@ -54,7 +54,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	}
 
 	if !op.env.AcceptLostWork {
-		name := printable.Shell(cmp.Or(op.link.Name, op.link.Machine))
+		name := printable.ShellCommand(cmp.Or(op.link.MachineName, op.link.MachineID))
 		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, name, "") }
 		if err := op.progress.RunRequired(ctx, "work", noWork); err != nil {
 			return err
@@ -75,7 +75,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallArgs()); err != nil {
+	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
 		return err
 	}
 
@@ -102,18 +102,18 @@ func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) erro
 }
 
 func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
-	_, err := op.env.Plane.Delete(ctx, op.link.Machine)
+	_, err := op.env.Plane.Delete(ctx, op.link.MachineID)
 	if steps.UnknownAtPlane(err) {
 		return true, "already deleted", nil
 	}
-	return false, op.link.Machine, err
+	return false, op.link.MachineID, err
 }
 
 // checkMayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs before
 // anything is removed. `missing` says why the machine's installation was not found, and is nil if it was
 // found.
 func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error {
-	row, err := op.env.Plane.Machine(ctx, op.link.Machine)
+	row, err := op.env.Plane.Machine(ctx, op.link.MachineID)
 	switch {
 	case steps.UnknownAtPlane(err):
 		return nil
@@ -123,7 +123,7 @@ func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error 
 		return fault.New(fault.Refused, "agent_elsewhere",
 			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanHost, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
-				command.Quote(op.link.UninstallArgs()...), row.ID)
+				command.Quote(op.link.UninstallCommand()...), row.ID)
 	case missing != nil && IsAgentRunning(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
 			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)

@@ -47,11 +47,11 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	}
 
 	handleKeys := func() error {
-		again := sshlink.Link{Machine: op.admission.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
+		again := sshlink.Link{MachineID: op.admission.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
 			again = again.WithSudo()
 		}
-		return e.reportOrRemoveKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallArgs())
+		return e.reportOrRemoveKeys(ctx, p, hostshell.NewPluginHost(op.conn, op.facts), op.facts.Home, again.UninstallCommand())
 	}
 
 	if op.inst == nil {
@@ -133,7 +133,7 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !steps.UnknownAtPlane(err) {
 		f := fault.Of(err)
-		op.deleteRecordErr = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
+		op.deleteRecordErr = fault.New(f.ExitStatus, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
 			WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}

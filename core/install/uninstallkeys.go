@@ -21,7 +21,7 @@ const StepKeys = "keys"
 
 // reportOrRemoveKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
 // own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
-func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *hostshell.Remote, home string, again []string) error {
+func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *hostshell.PluginHost, home string, again []string) error {
 	file := path.Join(home, ".ssh/authorized_keys")
 	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
 	if err != nil && e.RemoveKeys && !errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +38,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 	return p.RunStep(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
 		switch {
 		case !e.RemoveKeys:
-			line := printable.Shell(append(again, "--ignore-missing", "--remove-keys")...)
+			line := printable.ShellCommand(append(again, "--ignore-missing", "--remove-keys")...)
 			return true, file + " still contains the keys of " + people + "; to remove them: " + line, nil
 		case truncated:
 			return false, "", fmt.Errorf("%s is too long for fleet to edit", file)
@@ -46,7 +46,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 			return false, "", fmt.Errorf("fleet does not know which key in %s is yours, because you are not logged in", file)
 		}
 
-		target, err := host.RunChecked(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
+		target, err := host.RunForOutput(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
 		if err != nil {
 			return false, "", err
 		}

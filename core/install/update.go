@@ -70,7 +70,7 @@ var ErrNoNewerVersion = errors.New("there is no newer version for the machine")
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
 // update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
 func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
-	facts, err := conn.Facts(ctx)
+	facts, err := conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -115,10 +115,10 @@ func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link
 	case m.inst.DiskState.SkippedVersion == steps.SkippedUnreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read %s, which records the version that automatic updates must skip",
 			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).
-			WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
+			WithHint("run fleet update %s to install version %s anyway", l.MachineID, art.Manifest.Version)
 	}
 
-	if err := refuseSkippedVersion(ctx, m.inst, l.Machine, art); err != nil {
+	if err := refuseSkippedVersion(ctx, m.inst, l.MachineID, art); err != nil {
 		return doc, err
 	}
 	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {

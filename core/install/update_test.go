@@ -68,7 +68,7 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		"rolled back":    {skipped: id, want: "rolled back"},
 		"damaged record": {skipped: "?", want: "must skip"},
 	} {
-		data := filepath.Join(t.TempDir(), "fleet-agent", steps.HostOf(host.Facts).MachineDigest)
+		data := filepath.Join(t.TempDir(), "fleet-agent", steps.HostOf(host.Facts).OSMachineIDDigest)
 		err := errors.Join(os.MkdirAll(data, 0o700), os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(id[:32]+"\n"), 0o600))
 		if err == nil && c.skipped != "" {
 			err = os.WriteFile(filepath.Join(data, agentpath.SkippedVersionFile), []byte(c.skipped), 0o600)
@@ -82,9 +82,9 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		env := installerOf(t, toAgent{}).env
 		env.Artifacts = stock
 		env.OpenAgent = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }
-		conn.Pinned = !c.unpinned
+		conn.WasPinned = !c.unpinned
 
-		_, err = env.AutoUpdateOver(t.Context(), conn, sshlink.Link{Machine: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
+		_, err = env.AutoUpdateOver(t.Context(), conn, sshlink.Link{MachineID: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}

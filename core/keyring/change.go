@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// SignChange signs a request that changes rights at the plane, and returns the value for wire.HeaderSignature. The
+// SignRightsChange signs a request that changes rights at the plane, and returns the value for wire.HeaderSignature. The
 // nonce comes from the plane. With "touch", a security key signs.
-func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.Change, touch bool) (string, error) {
+func SignRightsChange(c *command.Call, p *localstate.Plane, nonce string, change wire.Change, touch bool) (string, error) {
 	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
 		return "", fault.Usagef("cannot sign: the request or the plane's nonce contains an unprintable character")
 	}
 
-	key, done, err := keyForChange(c, p, touch)
+	key, done, err := keyForRightsChange(c, p, touch)
 	if err != nil {
 		return "", err
 	}
@@ -37,11 +37,11 @@ func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.
 
 func unprintable(r rune) bool { return r <= ' ' || r > '~' }
 
-// keyForChange returns the key for signing permission changes: a security key if "touch" is set, and otherwise
+// keyForRightsChange returns the key for signing permission changes: a security key if "touch" is set, and otherwise
 // the login key.
-func keyForChange(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, func(), error) {
+func keyForRightsChange(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, func(), error) {
 	if touch {
-		return securityKey(c, p)
+		return chooseSecurityKey(c, p)
 	}
 
 	key, done, err := OpenLoginKey(c, "--key", "", p)

@@ -17,8 +17,8 @@ import (
 // ErrNoKey is the cause of OpenLoginKey's error if the person has no SSH key at all, not even one that is locked or out of reach.
 var ErrNoKey = errors.New("no SSH key found in the ssh-agent or in ~/.ssh")
 
-// Create writes ~/.ssh/id_ed25519 without a passphrase, and its public key. It replaces no file.
-func Create(c *command.Call) (file string, err error) {
+// CreateDefaultKey writes ~/.ssh/id_ed25519 without a passphrase, and its public key. It replaces no file.
+func CreateDefaultKey(c *command.Call) (file string, err error) {
 	home := c.Getenv("HOME")
 	if !filepath.IsAbs(home) {
 		return "", errors.New("cannot create an SSH key, because HOME is not an absolute path")
@@ -53,9 +53,9 @@ func writeNewKey(file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	if err := durable.CreateFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
+	if err := durable.WriteNewFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 		return err
 	}
 
-	return durable.CreateFile(file+".pub", ssh.MarshalAuthorizedKey(sshPublic), 0o644)
+	return durable.WriteNewFile(file+".pub", ssh.MarshalAuthorizedKey(sshPublic), 0o644)
 }

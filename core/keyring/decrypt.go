@@ -19,9 +19,9 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// Decrypter returns an SSH key as an age identity. An ssh-agent cannot decrypt, so it needs the private key's file. It
+// AgeIdentityFor returns an SSH key as an age identity. An ssh-agent cannot decrypt, so it needs the private key's file. It
 // tries "named" first, and then the files that ssh would use. It asks for a passphrase on the terminal.
-func Decrypter(c *command.Call, public ssh.PublicKey, named ...string) (age.Identity, error) {
+func AgeIdentityFor(c *command.Call, public ssh.PublicKey, named ...string) (age.Identity, error) {
 	public, err := ssh.ParsePublicKey(public.Marshal()) // age cannot use the type that an ssh-agent returns
 	if err != nil {
 		return nil, err
@@ -30,11 +30,11 @@ func Decrypter(c *command.Call, public ssh.PublicKey, named ...string) (age.Iden
 	keys := openKeyring(c)
 	defer keys.close()
 
-	keys.addConfigured()
+	keys.addFromSSHConfig()
 	fingerprint := ssh.FingerprintSHA256(public)
-	for _, path := range append(named, keys.files...) {
+	for _, path := range append(named, keys.keyFiles...) {
 		path = strings.TrimSuffix(path, ".pub")
-		text, err := textfile.ReadFile(path, MaxFile)
+		text, err := textfile.ReadDecoded(path, MaxFile)
 		if err != nil {
 			continue
 		}

@@ -18,7 +18,7 @@ import (
 type KeyOption struct {
 	Fingerprint string
 	File        string    // "" if the key is only in an ssh-agent
-	Expiry      time.Time // of its certificate; zero if it has none that expires
+	CertExpiry  time.Time // of its certificate; zero if it has none that expires
 }
 
 // FlagValue returns a value for --key that selects the key.
@@ -36,52 +36,52 @@ func (o KeyOption) String() string {
 	return o.Fingerprint + " (ssh-agent)"
 }
 
-// Chooser finds the keys for a first login, after an SSH login to the plane's host. The caller must close it.
-type Chooser struct {
-	keys        *keyring
-	host        *sshconfig.Config
-	acceptedKey ssh.PublicKey
+// FirstKeyChooser finds the keys for a first login, after an SSH login to the plane's host. The caller must close it.
+type FirstKeyChooser struct {
+	keys            *keyring
+	hostConfig      *sshconfig.Config
+	hostAcceptedKey ssh.PublicKey
 }
 
 // NewChooser takes the host's configuration, and the key or certificate that it accepted, which can be nil.
-func NewChooser(c *command.Call, host *sshconfig.Config, accepted ssh.PublicKey) *Chooser {
-	return &Chooser{keys: openKeyring(c), host: host, acceptedKey: accepted}
+func NewChooser(c *command.Call, host *sshconfig.Config, accepted ssh.PublicKey) *FirstKeyChooser {
+	return &FirstKeyChooser{keys: openKeyring(c), hostConfig: host, hostAcceptedKey: accepted}
 }
 
 // Close closes the connections to ssh-agents.
-func (c *Chooser) Close() { c.keys.close() }
+func (c *FirstKeyChooser) Close() { c.keys.close() }
 
 // AcceptedFingerprint returns the fingerprint of the key that the host accepted, or "".
-func (c *Chooser) AcceptedFingerprint() string {
-	if c.acceptedKey == nil {
+func (c *FirstKeyChooser) AcceptedFingerprint() string {
+	if c.hostAcceptedKey == nil {
 		return ""
 	}
-	if cert := fleetssh.CertificateOf(c.acceptedKey); cert != nil {
+	if cert := fleetssh.CertificateOf(c.hostAcceptedKey); cert != nil {
 		return ssh.FingerprintSHA256(cert.Key)
 	}
-	return ssh.FingerprintSHA256(c.acceptedKey)
+	return ssh.FingerprintSHA256(c.hostAcceptedKey)
 }
 
-// Resolve returns the key that Source.Open would return. Call it before All, which widens the search.
-func (c *Chooser) Resolve(source *Source, known *localstate.Plane) (KeyOption, error) {
+// Resolve returns the key that Source.Open would return. Call it before UsableKeys, which widens the search.
+func (c *FirstKeyChooser) Resolve(source *Source, known *localstate.Plane) (KeyOption, error) {
 	key, err := source.openIn(c.keys, known)
 	if err != nil {
 		return KeyOption{}, err
 	}
-	return c.describe(key, source.path), nil
+	return c.optionFor(key, source.path), nil
 }
 
-// All returns every key that later commands could sign with, starting with the accepted one. It omits an ssh-agent that
+// UsableKeys returns every key that later commands could sign with, starting with the accepted one. It omits an ssh-agent that
 // is configured only for the host, because those commands do not look there.
-func (c *Chooser) All() (options []KeyOption, _ error) {
-	c.keys.addConfigured()
-	if c.host.IdentityFileSet {
-		c.keys.files = append(c.keys.files, regularFiles(c.host.IdentityFiles)...)
+func (c *FirstKeyChooser) UsableKeys() (options []KeyOption, _ error) {
+	c.keys.addFromSSHConfig()
+	if c.hostConfig.IdentityFileSet {
+		c.keys.keyFiles = append(c.keys.keyFiles, regularFiles(c.hostConfig.IdentityFiles)...)
 	}
 
 	all, err := c.keys.usableKeys()
 	for _, key := range all {
-		option := c.describe(key.signer, "")
+		option := c.optionFor(key.signer, "")
 		if option.Fingerprint == c.AcceptedFingerprint() {
 			options = slices.Insert(options, 0, option)
 		} else {
@@ -91,24 +91,24 @@ func (c *Chooser) All() (options []KeyOption, _ error) {
 	return options, err
 }
 
-// describe looks for a key's certificates, and for its file unless that is given.
-func (c *Chooser) describe(key ssh.Signer, file string) KeyOption {
+// optionFor looks for a key's certificates, and for its file unless that is given.
+func (c *FirstKeyChooser) optionFor(key ssh.Signer, file string) KeyOption {
 	o := KeyOption{Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), File: file}
-	for _, path := range regularFiles(c.keys.files) {
+	for _, path := range regularFiles(c.keys.keyFiles) {
 		if source := NewSource("", path); o.File == "" && source.Fingerprint() == o.Fingerprint && certificateIn(path) == nil {
 			o.File = path
 		}
 	}
 
-	o.Expiry = c.keys.certExpiries[o.Fingerprint]
-	if o.Expiry.IsZero() && o.Fingerprint == c.AcceptedFingerprint() {
-		o.Expiry = fleetssh.CertificateExpiry(c.acceptedKey)
+	o.CertExpiry = c.keys.certExpiries[o.Fingerprint]
+	if o.CertExpiry.IsZero() && o.Fingerprint == c.AcceptedFingerprint() {
+		o.CertExpiry = fleetssh.CertificateExpiry(c.hostAcceptedKey)
 	}
 
 	beside := strings.TrimSuffix(o.File, ".pub") + "-cert.pub"
-	for _, path := range regularFiles(slices.Concat([]string{beside}, c.host.CertificateFiles, c.host.IdentityFiles)) {
-		if cert := certificateIn(path); o.Expiry.IsZero() && cert != nil && ssh.FingerprintSHA256(cert.Key) == o.Fingerprint {
-			o.Expiry = fleetssh.CertificateExpiry(cert)
+	for _, path := range regularFiles(slices.Concat([]string{beside}, c.hostConfig.CertificateFiles, c.hostConfig.IdentityFiles)) {
+		if cert := certificateIn(path); o.CertExpiry.IsZero() && cert != nil && ssh.FingerprintSHA256(cert.Key) == o.Fingerprint {
+			o.CertExpiry = fleetssh.CertificateExpiry(cert)
 		}
 	}
 	return o
@@ -117,7 +117,7 @@ func (c *Chooser) describe(key ssh.Signer, file string) KeyOption {
 // regularFiles returns absolute paths. It omits missing files, and pipes, which can be read only once.
 func regularFiles(paths []string) (files []string) {
 	for _, path := range paths {
-		if file := NewSource("", path).File(); file != "" {
+		if file := NewSource("", path).ReusablePath(); file != "" {
 			files = append(files, file)
 		}
 	}
@@ -126,7 +126,7 @@ func regularFiles(paths []string) (files []string) {
 
 // certificateIn returns the certificate in a file, or nil.
 func certificateIn(path string) *ssh.Certificate {
-	text, _ := textfile.ReadFile(path, MaxFile)
+	text, _ := textfile.ReadDecoded(path, MaxFile)
 	public, _, _, _, _ := ssh.ParseAuthorizedKey(text)
 	cert, _ := public.(*ssh.Certificate)
 	return cert

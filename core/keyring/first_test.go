@@ -48,8 +48,8 @@ func TestFirstKeyWithExpiringCertificate(t *testing.T) {
 
 			chooser := NewChooser(h.call, new(sshconfig.Config), nil)
 			defer chooser.Close()
-			if got, err := chooser.Resolve(NewSource("--key", ""), nil); err != nil || got.Expiry.IsZero() == tt.want {
-				t.Errorf("got %v (%v), want an expiry = %v", got.Expiry, err, tt.want)
+			if got, err := chooser.Resolve(NewSource("--key", ""), nil); err != nil || got.CertExpiry.IsZero() == tt.want {
+				t.Errorf("got %v (%v), want an expiry = %v", got.CertExpiry, err, tt.want)
 			}
 		})
 	}
@@ -63,7 +63,7 @@ func TestAcceptedKeyIsListedFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	accepted, _ := NewSource("", daily).signer(nil)
+	accepted, _ := NewSource("", daily).fileOrAgentSigner(nil)
 	cert := &ssh.Certificate{Key: accepted.PublicKey(), CertType: ssh.UserCert, ValidBefore: 2e9, ValidPrincipals: []string{"dana"}}
 	if err := cert.SignCert(rand.Reader, accepted); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestAcceptedKeyIsListedFirst(t *testing.T) {
 	if got, err := chooser.Resolve(NewSource("--key", ""), nil); got.File != retired {
 		t.Errorf("a script's key: got %v (%v), want %s", got, err, retired)
 	}
-	if all, err := chooser.All(); len(all) != 3 || all[0].File != daily || all[0].Expiry.IsZero() {
+	if all, err := chooser.UsableKeys(); len(all) != 3 || all[0].File != daily || all[0].CertExpiry.IsZero() {
 		t.Errorf("got %v (%v), want three keys, starting with the expiring %s", all, err, daily)
 	}
 }

@@ -18,9 +18,9 @@ type Key struct {
 	Plane  *localstate.Plane
 	Source *Source
 
-	Signer     ssh.Signer
-	closeAgent func() // closes the connection to the ssh-agent
-	openedAt   time.Time
+	Signer        ssh.Signer
+	closeSSHAgent func() // closes the connection to the ssh-agent
+	openedAt      time.Time
 }
 
 // agentReconnectInterval is how long a Key uses a connection to the ssh-agent before reconnecting. Each connection has a
@@ -82,17 +82,17 @@ func (k *Key) open() error {
 	}
 
 	k.Signer = signer
-	k.closeAgent = done
+	k.closeSSHAgent = done
 	k.openedAt = time.Now()
 	return nil
 }
 
 // Close closes the connection to the ssh-agent. The key can sign again afterwards.
 func (k *Key) Close() {
-	if k.closeAgent != nil {
-		k.closeAgent()
+	if k.closeSSHAgent != nil {
+		k.closeSSHAgent()
 	}
-	k.Signer, k.closeAgent = nil, nil
+	k.Signer, k.closeSSHAgent = nil, nil
 }
 
 // FlagUsage is the help text of a flag that names a key to sign with.

@@ -42,14 +42,14 @@ func findByFingerprint(keys []candidate, fingerprint string) ssh.Signer {
 // keyring finds the person's SSH keys where ssh finds them. It begins with SSH_AUTH_SOCK and the default files. It adds
 // IdentityAgent and IdentityFile only on demand, because that runs ssh, and can make a password manager ask to be unlocked.
 type keyring struct {
-	call         *command.Call
-	agentKeys    []candidate          // the keys in the ssh-agents
-	certExpiries map[string]time.Time // of the certificates in the ssh-agents, by their keys' fingerprints
-	files        []string
-	configLoaded bool // addConfigured has run
-	closers      []func()
+	call            *command.Call
+	agentKeys       []candidate          // the keys in the ssh-agents
+	certExpiries    map[string]time.Time // of the certificates in the ssh-agents, by their keys' fingerprints
+	keyFiles        []string
+	sshConfigLoaded bool // addFromSSHConfig has run
+	closers         []func()
 
-	agentErr      error    // why an ssh-agent did not list its keys
+	sshAgentErr   error    // why an ssh-agent did not list its keys
 	unusableErrs  []error  // why files cannot sign, as of the last call of usableKeys
 	unusableFiles []string // those files
 }
@@ -57,15 +57,15 @@ type keyring struct {
 // openKeyring connects to the ssh-agent. The keys of the keyring can sign until it is closed.
 func openKeyring(c *command.Call) *keyring {
 	k := &keyring{call: c, certExpiries: map[string]time.Time{}}
-	k.addAgent(c.Getenv("SSH_AUTH_SOCK"))
+	k.addSSHAgentKeys(c.Getenv("SSH_AUTH_SOCK"))
 	home := c.Getenv("HOME")
 	if home == "" {
 		home, _ = os.UserHomeDir()
 	}
 
 	if home != "" {
-		for _, name := range sshconfig.DefaultKeyNames() {
-			k.files = append(k.files, filepath.Join(home, ".ssh", name))
+		for _, name := range sshconfig.DefaultKeyFileNames() {
+			k.keyFiles = append(k.keyFiles, filepath.Join(home, ".ssh", name))
 		}
 	}
 
@@ -78,21 +78,21 @@ func (k *keyring) close() {
 	}
 }
 
-func (k *keyring) addAgent(socket string) {
+func (k *keyring) addSSHAgentKeys(socket string) {
 	if socket == "" {
 		return
 	}
 
 	conn, err := net.DialTimeout("unix", socket, 5*time.Second)
 	if err != nil {
-		k.agentErr = err
+		k.sshAgentErr = err
 		return
 	}
 
 	stop := context.AfterFunc(k.call.Context(), func() { conn.Close() })
 	k.closers = append(k.closers, func() { stop(); conn.Close() })
-	signers, err := fleetssh.AgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
-	k.agentErr = err
+	signers, err := fleetssh.ListSSHAgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
+	k.sshAgentErr = err
 
 	for _, s := range signers {
 		if cert := fleetssh.CertificateOf(s.PublicKey()); cert != nil {
@@ -105,13 +105,13 @@ func (k *keyring) addAgent(socket string) {
 	}
 }
 
-// addConfigured adds the ssh-agent and the key files that the ssh configuration names.
-func (k *keyring) addConfigured() {
-	if k.configLoaded {
+// addFromSSHConfig adds the ssh-agent and the key files that the ssh configuration names.
+func (k *keyring) addFromSSHConfig() {
+	if k.sshConfigLoaded {
 		return
 	}
 
-	k.configLoaded = true
+	k.sshConfigLoaded = true
 	config, err := localstate.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
 	if err != nil {
 		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
@@ -119,37 +119,37 @@ func (k *keyring) addConfigured() {
 	}
 
 	if config.IdentityAgent != k.call.Getenv("SSH_AUTH_SOCK") {
-		k.addAgent(config.IdentityAgent)
+		k.addSSHAgentKeys(config.IdentityAgent)
 	}
 
 	for _, file := range config.IdentityFiles {
-		if config.IdentityFileSet && !slices.Contains(k.files, file) {
-			k.files = append(k.files, file)
+		if config.IdentityFileSet && !slices.Contains(k.keyFiles, file) {
+			k.keyFiles = append(k.keyFiles, file)
 		}
 	}
 }
 
 // signerFor returns the key that a source holds or names.
 func (k *keyring) signerFor(source *Source) (ssh.Signer, error) {
-	s, err := source.signer(k.agentKeys)
+	s, err := source.fileOrAgentSigner(k.agentKeys)
 	needsAgent := err != nil && source.Fingerprint() != ""
-	if !needsAgent || k.configLoaded {
+	if !needsAgent || k.sshConfigLoaded {
 		return s, err
 	}
-	k.addConfigured()
-	return source.signer(k.agentKeys)
+	k.addFromSSHConfig()
+	return source.fileOrAgentSigner(k.agentKeys)
 }
 
 // usableKeys returns each key that can sign once.
 func (k *keyring) usableKeys() ([]candidate, error) {
 	k.unusableErrs, k.unusableFiles = nil, nil
 	found := slices.Clone(k.agentKeys)
-	for _, path := range k.files {
+	for _, path := range k.keyFiles {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
 
-		s, err := NewSource("", path).signer(k.agentKeys)
+		s, err := NewSource("", path).fileOrAgentSigner(k.agentKeys)
 		switch {
 		case err == nil:
 			found = append(found, candidate{s, path})

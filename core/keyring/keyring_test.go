@@ -109,7 +109,7 @@ func TestEncryptedKeyGetsHintToLoadIt(t *testing.T) {
 		t.Errorf("the hint is %q", f.Hint)
 	}
 
-	if onMac := fleetssh.SSHAddCommand("darwin", "key"); !strings.Contains(onMac, "--apple-load-keychain") {
+	if onMac := fleetssh.SSHAddHint("darwin", "key"); !strings.Contains(onMac, "--apple-load-keychain") {
 		t.Errorf("the hint on a Mac is %q", onMac)
 	}
 }

@@ -21,11 +21,11 @@ func OpenLoginKey(c *command.Call, flag, named string, known *localstate.Plane) 
 	return NewSource(flag, named).Open(c, known)
 }
 
-// find returns a key with one of these fingerprints. It prefers the key of the last login.
-func (k *keyring) find(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
+// findAnyFingerprint returns a key with one of these fingerprints. It prefers the key of the last login.
+func (k *keyring) findAnyFingerprint(flag string, fingerprints []string, known *localstate.Plane) (ssh.Signer, error) {
 	if known != nil && slices.Contains(fingerprints, known.Login().KeyFingerprint()) {
 		fingerprints = append([]string{known.Login().KeyFingerprint()}, fingerprints...)
-		k.files = append(k.files, known.Login().KeyFile())
+		k.keyFiles = append(k.keyFiles, known.Login().KeyFile())
 	}
 
 	for {
@@ -40,10 +40,10 @@ func (k *keyring) find(flag string, fingerprints []string, known *localstate.Pla
 			}
 		}
 
-		if k.configLoaded {
+		if k.sshConfigLoaded {
 			return nil, k.notFoundError(flag, fingerprints)
 		}
-		k.addConfigured()
+		k.addFromSSHConfig()
 	}
 }
 
@@ -56,8 +56,8 @@ func (k *keyring) notFoundError(flag string, fingerprints []string) error {
 	}
 	wanted := strings.Join(slices.Compact(slices.Sorted(slices.Values(fingerprints))), " or ")
 	f := fault.New(fault.Usage, "no_key", "cannot find the key %s in the ssh-agent or in ssh's default key files", wanted)
-	if k.agentErr != nil {
-		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify the key file with %s", k.agentErr, flag)
+	if k.sshAgentErr != nil {
+		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify the key file with %s", k.sshAgentErr, flag)
 	}
 	return f.WithHint("load it with ssh-add, or specify its file with %s", flag)
 }
@@ -90,7 +90,7 @@ func (k *keyring) chooseDefault(flag string, known *localstate.Plane) (ssh.Signe
 	}
 
 	if len(all) == 0 || remembered != "" {
-		k.addConfigured()
+		k.addFromSSHConfig()
 		wider, err := k.usableKeys()
 		if err != nil {
 			return nil, err
@@ -128,16 +128,16 @@ func (k *keyring) chooseDefault(flag string, known *localstate.Plane) (ssh.Signe
 func (k *keyring) noKeyError(flag string) error {
 	if len(k.unusableErrs) > 0 {
 		f := fault.New(fault.Usage, "no_key", "no SSH key can sign: %v", k.unusableErrs[0])
-		hint := fleetssh.SSHAddCommand(runtime.GOOS, k.unusableFiles...)
-		if k.agentErr != nil {
-			return f.WithHint("cannot connect to the ssh-agent: %s; start it, and run %s", k.agentErr, hint)
+		hint := fleetssh.SSHAddHint(runtime.GOOS, k.unusableFiles...)
+		if k.sshAgentErr != nil {
+			return f.WithHint("cannot connect to the ssh-agent: %s; start it, and run %s", k.sshAgentErr, hint)
 		}
 		return f.WithHint("load your key into ssh-agent first: %s", hint)
 	}
 
-	if k.agentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
+	if k.sshAgentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
 		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).
-			WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.agentErr, flag)
+			WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.sshAgentErr, flag)
 	}
 
 	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or specify a key file with %s", flag)

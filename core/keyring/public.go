@@ -15,11 +15,11 @@ const MaxFile = 64 << 10
 
 // ReadSigners reads the file that --signers names.
 func ReadSigners(c *command.Call, file string) ([]wire.Signer, error) {
-	return ReadKeyFile(c, "--signers", file)
+	return ReadPublicKeys(c, "--signers", file)
 }
 
-// ReadKeyFile reads the public keys in the file that a flag or an argument names.
-func ReadKeyFile(c *command.Call, flag, file string) ([]wire.Signer, error) {
+// ReadPublicKeys reads the public keys in the file that a flag or an argument names.
+func ReadPublicKeys(c *command.Call, flag, file string) ([]wire.Signer, error) {
 	text, err := artifact.ReadFile(file, 256<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)

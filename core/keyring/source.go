@@ -29,8 +29,8 @@ import (
 type Source struct {
 	settingName  string                 // the flag or the variable, for messages
 	path         string                 // empty unless the value is a path
-	read         func() ([]byte, error) // nil unless the value is a path or a key
-	fingerprints []string               // fingerprints; they count only if "read" is nil
+	readKeyBytes func() ([]byte, error) // nil unless the value is a path or a key
+	fingerprints []string               // used only if "read" is nil
 }
 
 // NewSource takes a path, a fingerprint or "". With "", it stands for a key among "invited", or else for the login key.
@@ -41,17 +41,17 @@ func NewSource(setting, value string, invited ...string) *Source {
 	if fingerprint := strings.TrimSuffix(value, "="); wire.IsFingerprint(fingerprint) {
 		return &Source{settingName: setting, fingerprints: []string{fingerprint}}
 	}
-	read := func() ([]byte, error) { return textfile.ReadFile(value, MaxFile) }
-	return &Source{settingName: setting, path: value, read: sync.OnceValues(read)}
+	read := func() ([]byte, error) { return textfile.ReadDecoded(value, MaxFile) }
+	return &Source{settingName: setting, path: value, readKeyBytes: sync.OnceValues(read)}
 }
 
-// NewEnvSource returns the source for a variable that contains the private key itself.
-func NewEnvSource(variable string, content func() ([]byte, error)) *Source {
-	return &Source{settingName: variable, read: content}
+// NewContentSource returns the source for a variable that contains the private key itself.
+func NewContentSource(variable string, content func() ([]byte, error)) *Source {
+	return &Source{settingName: variable, readKeyBytes: content}
 }
 
-// File returns the absolute path at which a later command finds the key, or "" if there is none.
-func (s *Source) File() string {
+// ReusablePath returns the absolute path at which a later command finds the key, or "" if there is none.
+func (s *Source) ReusablePath() string {
 	path, err := filepath.Abs(s.path)
 	if err != nil || strings.HasPrefix(path, "/dev/fd/") || path == "/dev/stdin" {
 		return ""
@@ -62,12 +62,12 @@ func (s *Source) File() string {
 	return path
 }
 
-// Origin says where the key comes from.
-func (s *Source) Origin() string {
+// DescribeOrigin says where the key comes from.
+func (s *Source) DescribeOrigin() string {
 	switch {
 	case s.path != "":
 		return s.settingName + " (" + s.path + ")"
-	case s.read != nil:
+	case s.readKeyBytes != nil:
 		return "the content of " + s.settingName
 	}
 	return "the ssh-agent or one of ssh's default key files"
@@ -76,8 +76,8 @@ func (s *Source) Origin() string {
 // Open returns the named key. Without a name, that is the key of the last login to "known", which can be nil, or else the
 // only key. done() closes the connections to ssh-agents.
 func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer, done func(), err error) {
-	if s.read != nil {
-		if key, err := s.signer(nil); err == nil { // a key without a passphrase needs no ssh-agent
+	if s.readKeyBytes != nil {
+		if key, err := s.fileOrAgentSigner(nil); err == nil { // a key without a passphrase needs no ssh-agent
 			return key, func() {}, nil
 		}
 	}
@@ -94,29 +94,29 @@ func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer,
 
 func (s *Source) openIn(keys *keyring, known *localstate.Plane) (ssh.Signer, error) {
 	switch {
-	case s.read != nil:
+	case s.readKeyBytes != nil:
 		return keys.signerFor(s)
 	case len(s.fingerprints) > 0:
-		return keys.find(s.settingName, s.fingerprints, known)
+		return keys.findAnyFingerprint(s.settingName, s.fingerprints, known)
 	}
 	return keys.chooseDefault(s.settingName, known)
 }
 
-func (s *Source) specifiesKey() bool { return s.read != nil || len(s.fingerprints) > 0 }
+func (s *Source) specifiesKey() bool { return s.readKeyBytes != nil || len(s.fingerprints) > 0 }
 
 // Fingerprint returns the fingerprint of the named key, or "" if that is unknown. It asks no ssh-agent.
 func (s *Source) Fingerprint() string {
 	if len(s.fingerprints) == 1 {
 		return s.fingerprints[0]
 	}
-	if s.read == nil {
+	if s.readKeyBytes == nil {
 		return ""
 	}
 
-	text, _ := s.read() // Open reports the error
+	text, _ := s.readKeyBytes() // Open reports the error
 	public := publicKeyIn(text)
-	if public == nil && s.File() != "" && secret.AppearsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
-		text, _ = textfile.ReadFile(s.path+".pub", MaxFile)
+	if public == nil && s.ReusablePath() != "" && secret.AppearsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
+		text, _ = textfile.ReadDecoded(s.path+".pub", MaxFile)
 		public = publicKeyIn(text)
 	}
 
@@ -127,9 +127,9 @@ func (s *Source) Fingerprint() string {
 	return ssh.FingerprintSHA256(public)
 }
 
-// signer parses the private key. For a public key, an encrypted key or a security key, it returns the key in the ssh-agent.
-func (s *Source) signer(agentKeys []candidate) (ssh.Signer, error) {
-	text, err := s.read()
+// fileOrAgentSigner parses the private key. For a public key, an encrypted key or a security key, it returns the key in the ssh-agent.
+func (s *Source) fileOrAgentSigner(agentKeys []candidate) (ssh.Signer, error) {
+	text, err := s.readKeyBytes()
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the key: %w", err)
 	}
@@ -147,15 +147,15 @@ func (s *Source) signer(agentKeys []candidate) (ssh.Signer, error) {
 			WithHint("preserve the key file's line breaks, or encode the file with base64")
 	}
 
-	if foreign := fleetssh.ParseForeignKey(text); foreign != nil { // planes and machines could not verify its signatures
+	if foreign := fleetssh.ParseUnsupportedKey(text); foreign != nil { // planes and machines could not verify its signatures
 		return nil, fmt.Errorf("cannot sign with %s: the key type %.64q is not supported; use an Ed25519, ECDSA or RSA key", s.path, foreign.Type())
 	}
 
-	load := "load this key into ssh-agent first: " + fleetssh.SSHAddCommand(runtime.GOOS, s.path)
+	load := "load this key into ssh-agent first: " + fleetssh.SSHAddHint(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {
 	case errors.As(err, new(*ssh.PassphraseMissingError)):
 		if s.Fingerprint() == "" {
-			load += "\n" + fleetssh.PublicFileHint(s.path)
+			load += "\n" + fleetssh.CreatePubFileHint(s.path)
 		}
 		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", s.path).WithHint("%s", load)
 	case public != nil && !secret.AppearsIn(string(text)):
@@ -197,8 +197,8 @@ func publicKeyIn(text []byte) ssh.PublicKey {
 	return withoutCertificate(public)
 }
 
-// AnnotateRefusal adds the key that was tried to a server's refusal. It returns other errors unchanged.
-func AnnotateRefusal(err error, tried ssh.PublicKey, invited []string) error {
+// WithTriedKey adds the key that was tried to a server's refusal. It returns other errors unchanged.
+func WithTriedKey(err error, tried ssh.PublicKey, invited []string) error {
 	if !slices.Contains([]string{wire.CodeUnauthorized, "depot_refused", "invitation_ended"}, fault.CodeOf(err)) {
 		return err
 	}

@@ -35,7 +35,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	if st.RootsPEM == wire.SystemRoots {
 		what = "the plane has a public certificate, verified by each machine's system roots"
 	} else if st.Kind == wire.MaterialTrust {
-		pin, err := pinOf(st.RootsPEM)
+		pin, err := rootCertPin(st.RootsPEM)
 		if err != nil {
 			return "", err
 		}
@@ -48,8 +48,8 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	return string(sig), err
 }
 
-// pinOf returns the pin of a root certificate, as planed prints it.
-func pinOf(rootPEM string) (string, error) {
+// rootCertPin returns the pin of a root certificate, as planed prints it.
+func rootCertPin(rootPEM string) (string, error) {
 	block, rest := pem.Decode([]byte(rootPEM))
 	if block == nil {
 		return "", fault.Usagef("the statement contains no root certificate")

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Admitter wraps a plane client to support planes that require a security key for admitting machines.
-type Admitter struct {
+// TouchAdmitter wraps a plane client to support planes that require a security key for admitting machines.
+type TouchAdmitter struct {
 	*planeclient.Client
 	Call  *command.Call
 	Plane *localstate.Plane
@@ -26,12 +26,12 @@ type Admitter struct {
 
 // Admit asks the plane to admit a machine. If the plane demands a security key, Admit asks the person to touch
 // the key and retries.
-func (t Admitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+func (t TouchAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	a, err := t.Client.Admit(ctx, r)
 	if !IsTouchRequired(err) {
 		return a, err
 	}
-	if r.Touch, err = SignWithTouch(ctx, t.Call, t.Plane, t.Client, wire.AdmitSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
+	if r.Touch, err = SignAdmitWithTouch(ctx, t.Call, t.Plane, t.Client, wire.AdmitSubject(r.InstallationDigest, r.CredentialDigest)); err != nil {
 		return a, err
 	}
 	return t.Client.Admit(ctx, r)
@@ -43,12 +43,12 @@ func IsTouchRequired(err error) bool {
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
 
-// securityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the
+// chooseSecurityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the
 // ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
-func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done func(), err error) {
+func chooseSecurityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done func(), err error) {
 	ring := openKeyring(c)
 	if !slices.ContainsFunc(ring.agentKeys, isSecurityKey) {
-		ring.addConfigured()
+		ring.addFromSSHConfig()
 	}
 
 	done = ring.close
@@ -78,16 +78,16 @@ func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done fun
 
 	f := fault.New(fault.Refused, wire.CodeTouchRequired, "this plane requires you to touch a security key, but no security key is loaded in the ssh-agent").
 		WithHint("load it, for example with ssh-add ~/.ssh/id_ed25519_sk")
-	if ring.agentErr != nil {
-		f = f.WithHint("cannot connect to the ssh-agent: %s", ring.agentErr)
+	if ring.sshAgentErr != nil {
+		f = f.WithHint("cannot connect to the ssh-agent: %s", ring.sshAgentErr)
 	}
 
 	return nil, nil, f
 }
 
-// SignWithTouch asks the person to touch a security key, and returns the key's signature for `subject`.
-func SignWithTouch(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
-	key, done, err := securityKey(c, p)
+// SignAdmitWithTouch asks the person to touch a security key, and returns the key's signature for `subject`.
+func SignAdmitWithTouch(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
+	key, done, err := chooseSecurityKey(c, p)
 	if err != nil {
 		return nil, err
 	}

@@ -15,41 +15,41 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// Server is a client's handle to a running fleet-host. Its methods are safe for concurrent use.
-type Server struct {
-	build     Build
-	onNote    func(string)                            // receives messages for the person; may be nil
-	stderr    io.Writer                               // receives the diagnostic output in Answer.HelperOutput; may be nil
-	reconnect func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
+// Client is a client's handle to a running fleet-host. Its methods are safe for concurrent use.
+type Client struct {
+	clientBuild  Build
+	onNote       func(string)                            // receives messages for the person; may be nil
+	helperStderr io.Writer                               // receives the diagnostic output in Answer.HelperOutput; may be nil
+	reconnect    func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
 
-	commandID string // see Hello.Command
+	commandID string // see Hello.CommandID
 
 	mu             sync.Mutex
 	socket         string
 	privateProcess *privateProcess // the private fleet-host, or nil if a shared one is used
-	idleConn       net.Conn        // an open connection that no request has used yet
+	unusedConn     net.Conn        // an open connection that no request has used yet
 }
 
 // IsShared reports whether this fleet-host process is shared with other commands, rather than private.
-func (s *Server) IsShared() bool {
+func (s *Client) IsShared() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.privateProcess == nil
 }
 
-func (s *Server) socketPath() string {
+func (s *Client) socketPath() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.socket
 }
 
 // Close ends a private fleet-host and its connections. A shared fleet-host keeps running.
-func (s *Server) Close() error {
+func (s *Client) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.idleConn != nil {
-		s.idleConn.Close()
-		s.idleConn = nil
+	if s.unusedConn != nil {
+		s.unusedConn.Close()
+		s.unusedConn = nil
 	}
 	if s.privateProcess != nil {
 		return s.privateProcess.close()
@@ -57,10 +57,10 @@ func (s *Server) Close() error {
 	return nil
 }
 
-func (s *Server) dial(ctx context.Context) (net.Conn, error) {
+func (s *Client) dial(ctx context.Context) (net.Conn, error) {
 	s.mu.Lock()
-	conn := s.idleConn
-	s.idleConn = nil
+	conn := s.unusedConn
+	s.unusedConn = nil
 	s.mu.Unlock()
 	if conn != nil {
 		return conn, nil
@@ -94,17 +94,17 @@ var errServerGone = errors.New("fleet-host exited")
 // Do sends a Hello and returns the final Answer. For OpStream, it also returns the
 // connection. An Answer.Error is returned as a fault.Error. If a shared fleet-host has ended or is
 // older than this program, Do starts another one, at most twice.
-func (s *Server) Do(ctx context.Context, h Hello, route RouteFunc) (net.Conn, *Answer, error) {
-	h.Build = s.build
-	h.Command = s.commandID
+func (s *Client) Do(ctx context.Context, h Hello, route RouteFunc) (net.Conn, *Answer, error) {
+	h.Build = s.clientBuild
+	h.CommandID = s.commandID
 	h.Verbose = s.onNote != nil
-	h.WantsHelperOutput = s.stderr != nil
+	h.WantsHelperOutput = s.helperStderr != nil
 
 	conn, err := s.dial(ctx)
 	for try := 0; ; try++ {
 		var a *Answer
 		if err == nil {
-			a, err = s.request(ctx, conn, h, route)
+			a, err = s.exchangeWithWatchdog(ctx, conn, h, route)
 			if err == nil {
 				return conn, a, nil
 			}
@@ -124,9 +124,9 @@ func (s *Server) Do(ctx context.Context, h Hello, route RouteFunc) (net.Conn, *A
 	}
 }
 
-// request sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
+// exchangeWithWatchdog sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
 // fleet-host stops responding.
-func (s *Server) request(parent context.Context, conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
+func (s *Client) exchangeWithWatchdog(parent context.Context, conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 
@@ -156,7 +156,7 @@ const frozenTimeout = 5 * time.Second
 
 // isFrozen reports whether fleet-host fails to answer a status request in time. Other requests can take
 // minutes, but a status request never waits for a machine.
-func (s *Server) isFrozen(ctx context.Context) bool {
+func (s *Client) isFrozen(ctx context.Context) bool {
 	conn, err := connect(ctx, s.socketPath())
 	if err != nil {
 		return false
@@ -169,7 +169,7 @@ func (s *Server) isFrozen(ctx context.Context) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-func (s *Server) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
+func (s *Client) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, error) {
 	if WriteMessage(conn, h) != nil {
 		return nil, errServerGone
 	}
@@ -186,13 +186,13 @@ func (s *Server) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, err
 			return nil, fault.New(fault.Unreachable, "mux", "cannot read the response from fleet-host: %w", err)
 		case a.Superseded:
 			return nil, errServerGone
-		case a.Note != "":
+		case a.VerboseNote != "":
 			if s.onNote != nil {
-				s.onNote(a.Note)
+				s.onNote(a.VerboseNote)
 			}
 		case len(a.HelperOutput) > 0:
-			if s.stderr != nil {
-				cmp.Or(h.Stderr, s.stderr).Write(a.HelperOutput)
+			if s.helperStderr != nil {
+				cmp.Or(h.HelperStderr, s.helperStderr).Write(a.HelperOutput)
 			}
 		case a.NeedsRoute:
 			if route == nil {
@@ -203,7 +203,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, err
 			}
 		case a.Error != nil:
 			e := a.Error
-			return nil, &fault.Error{Code: e.Code, Exit: e.Exit, Msg: e.Message, Hint: e.Hint}
+			return nil, &fault.Error{Code: e.Code, ExitStatus: e.Exit, Msg: e.Message, Hint: e.Hint}
 		default:
 			return &a, nil
 		}
@@ -211,7 +211,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route RouteFunc) (*Answer, err
 }
 
 // Call is like Do, but for requests that need only an Answer and no stream.
-func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
+func (s *Client) Call(ctx context.Context, h Hello) (*Answer, error) {
 	conn, a, err := s.Do(ctx, h, nil)
 	if err != nil {
 		return nil, err
@@ -221,7 +221,7 @@ func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
 
 // CallWithoutUpgrade is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
 // use s for another request.
-func (s *Server) CallWithoutUpgrade(ctx context.Context, h Hello) (*Answer, error) {
-	s.build, s.reconnect = Build{}, nil
+func (s *Client) CallWithoutUpgrade(ctx context.Context, h Hello) (*Answer, error) {
+	s.clientBuild, s.reconnect = Build{}, nil
 	return s.Call(ctx, h)
 }

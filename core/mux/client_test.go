@@ -24,7 +24,7 @@ func TestFrozenServerIsReported(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	_, err = (&Server{socket: path}).Call(ctx, Hello{Op: OpToken})
+	_, err = (&Client{socket: path}).Call(ctx, Hello{Op: OpToken})
 	if err == nil || !strings.Contains(fault.Of(err).Hint, "--no-mux") {
 		t.Errorf(`Call: got %v, want an error with hint containing "--no-mux"`, err)
 	}
@@ -41,7 +41,7 @@ func TestBannerGoesToItsOwnRequest(t *testing.T) {
 	}()
 
 	var first, own strings.Builder // the first machine has opened the mux
-	_, err := (&Server{stderr: &first}).exchange(client, Hello{Stderr: &own}, nil)
+	_, err := (&Client{helperStderr: &first}).exchange(client, Hello{HelperStderr: &own}, nil)
 	if err != nil || own.String() != "banner" || first.Len() > 0 {
 		t.Errorf("got %q, and %q for the first machine (%v); want the banner only for this one", &own, &first, err)
 	}

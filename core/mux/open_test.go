@@ -18,15 +18,15 @@ func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 
-	o := Options{Program: "/nonexistent", Socket: filepath.Join(dir, "s")}
-	foreign.Listen(t, o.Socket)
+	o := Options{FleetHostPath: "/nonexistent", SharedSocket: filepath.Join(dir, "s")}
+	foreign.Listen(t, o.SharedSocket)
 	for _, o.MayStartShared = range []bool{false, true} {
 		if _, err := Open(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) || fault.Of(err).Hint == "" {
 			t.Errorf("Open, which may start fleet-host: %t: %v", o.MayStartShared, err)
 		}
 	}
 
-	if _, err := Running(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) {
+	if _, err := ConnectIfRunning(t.Context(), o); !errors.Is(err, socket.ErrForeignOwner) {
 		t.Errorf("Running: %v", err)
 	}
 }

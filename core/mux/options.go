@@ -15,7 +15,7 @@ import (
 // OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
 // plugin directories, unless --no-mux is given.
 func OptionsOf(c *factory.Call) (Options, error) {
-	program, err := Executable()
+	program, err := FleetHostPath()
 	if err != nil {
 		return Options{}, err
 	}
@@ -31,12 +31,12 @@ func OptionsOf(c *factory.Call) (Options, error) {
 		return Options{}, err
 	}
 
-	o := Options{Program: program, Version: c.Version, Socket: clipath.MuxSocket(c.Getenv, dir, program),
+	o := Options{FleetHostPath: program, ClientVersion: c.Version, SharedSocket: clipath.MuxSocket(c.Getenv, dir, program),
 		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStartShared: hasTerminal(), Stderr: c.Stderr.Raw()}
 	if d.Job != nil { // the shared connections belong to the account's owner
 		o.Private = true
-		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
-		o.Socket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux
+		o.PrivateEnv = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
+		o.SharedSocket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux
 	}
 
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}

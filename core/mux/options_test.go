@@ -57,12 +57,12 @@ func printOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	run := factory.Run(func(_ context.Context, c *factory.Call) error {
+	run := factory.AdaptRun(func(_ context.Context, c *factory.Call) error {
 		o, err := OptionsOf(c)
 		fmt.Println("may start:", o.MayStartShared)
 		return err
 	})
-	app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: run}}}
+	app := command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: run}}}
 	streams := command.IO{Stdout: os.Stdout, Stderr: os.Stderr, Getenv: func(name string) string { return env[name] }}
 	if exit := app.Main([]string{"fleet", "exec"}, streams); exit != 0 {
 		t.Errorf("got exit code %d", exit)

@@ -8,13 +8,13 @@ import (
 	"fleet.example/fleet/core/system/clipath"
 )
 
-// Executable returns the path of fleet-host.
-func Executable() (string, error) {
+// FleetHostPath returns the path of fleet-host.
+func FleetHostPath() (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", fmt.Errorf("cannot find fleet's own directory: %w", err)
 	}
-	program, found, searched := clipath.FindProgram(self, "fleet-host")
+	program, found, searched := clipath.FindHelperProgram(self, "fleet-host")
 	if !found {
 		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host in %s", searched).
 			WithHint("install fleet's programs into one directory")
@@ -24,5 +24,5 @@ func Executable() (string, error) {
 
 // BuildOf identifies the fleet-host executable at the given path, which was installed together with a program of this version.
 func BuildOf(program, version string) Build {
-	return Build{Version: version, Program: clipath.BuildID(program)}
+	return Build{Version: version, ProgramModTime: clipath.ModTimeBuildID(program)}
 }

@@ -50,47 +50,47 @@ const MaxMessage = 256 << 10
 type Hello struct {
 	Op                string `json:"op"`
 	Build             Build  `json:"build"`
-	Verbose           bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
+	Verbose           bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.VerboseNote)
 	WantsHelperOutput bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.HelperOutput)
 
-	// Command is the same random text in all requests of one command.
-	Command string `json:"command,omitempty"`
+	// CommandID is the same random text in all requests of one command.
+	CommandID string `json:"command,omitempty"`
 
-	Key     string `json:"key,omitempty"`  // the digest of the resolved SSH configuration (see KeyOf)
-	Host    string `json:"host,omitempty"` // the SSH destination as the person typed it
-	Plane   string `json:"plane,omitempty"`
-	Machine string `json:"machine,omitempty"`
-	DataDir string `json:"data_dir,omitempty"`
-	Runtime string `json:"runtime_dir,omitempty"`
-	Renew   bool   `json:"renew,omitempty"` // with OpToken: get a new token, because the agent rejected the last one
-	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
-	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
+	RouteKey    string `json:"key,omitempty"`  // the digest of the resolved SSH configuration (see RouteKeyOf)
+	Host        string `json:"host,omitempty"` // the SSH destination as the person typed it
+	PlaneURL    string `json:"plane,omitempty"`
+	MachineID   string `json:"machine,omitempty"`
+	DataDir     string `json:"data_dir,omitempty"`
+	RuntimeDir  string `json:"runtime_dir,omitempty"`
+	RenewToken  bool   `json:"renew,omitempty"` // with OpToken: get a new token, because the agent rejected the last one
+	FreshStream bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
+	ControlVerb string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
 
-	// Person is the name that the command claims for the agent's activity record.
-	Person string `json:"person,omitempty"`
+	// ClaimedPerson is the name that the command claims for the agent's activity record.
+	ClaimedPerson string `json:"person,omitempty"`
 	// Sudo asks for root's agent. Password follows in a second request if sudo needs it, and fleet-host does not keep it.
-	Sudo     bool               `json:"sudo,omitempty"`
-	Password *wire.SudoPassword `json:"password,omitempty"`
+	Sudo         bool               `json:"sudo,omitempty"`
+	SudoPassword *wire.SudoPassword `json:"password,omitempty"`
 
-	// Questions is the socket at which the client answers a proxy command's questions (see package askpass), or "".
-	Questions string `json:"questions,omitempty"`
+	// QuestionsSocket is the socket at which the client answers a proxy command's questions (see package askpass), or "".
+	QuestionsSocket string `json:"questions,omitempty"`
 	// Banners applies if this request starts a login.
 	Banners sshconfig.BannerPolicy `json:"banners,omitempty"`
-	// Stderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.
-	Stderr io.Writer `json:"-"`
+	// HelperStderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.
+	HelperStderr io.Writer `json:"-"`
 
-	// Relay replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
-	Relay *wire.RelayPass `json:"meeting,omitempty"`
+	// RelayPass replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
+	RelayPass *wire.RelayPass `json:"meeting,omitempty"`
 
-	// Updates is the value of --updates. Artifacts names an additional directory to search for artifacts.
-	Updates   string `json:"updates,omitempty"`
-	Artifacts string `json:"artifacts,omitempty"`
+	// UpdatesPolicy is the value of --updates. Artifacts names an additional directory to search for artifacts.
+	UpdatesPolicy     string `json:"updates,omitempty"`
+	ExtraArtifactsDir string `json:"artifacts,omitempty"`
 }
 
 // Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "HelperOutput", "NeedsRoute" or
 // "Superseded" is set.
 type Answer struct {
-	Note string `json:"note,omitempty"` // a diagnostic message, shown with -v
+	VerboseNote string `json:"note,omitempty"` // a diagnostic message, shown with -v
 	// HelperOutput holds the error output from a connection helper, such as a ProxyCommand.
 	HelperOutput []byte `json:"said,omitempty"`
 	// NeedsRoute, if true, asks the client to send its resolved SSH configuration (sshconfig.Chain) next.
@@ -99,25 +99,25 @@ type Answer struct {
 	// fleet-host. The old one exits when its other clients have finished.
 	Superseded bool `json:"superseded,omitempty"`
 
-	Error   *wire.CLIErrorDetail `json:"error,omitempty"`
-	Token   string               `json:"token,omitempty"`
-	Status  *wire.AgentStatus    `json:"status,omitempty"`
-	Warning string               `json:"warning,omitempty"`
-	Mux     *wire.Mux            `json:"mux,omitempty"`
-	State   wire.ConnState       `json:"state,omitzero"`
+	Error       *wire.CLIErrorDetail `json:"error,omitempty"`
+	AgentToken  string               `json:"token,omitempty"`
+	AgentStatus *wire.AgentStatus    `json:"status,omitempty"`
+	Warning     string               `json:"warning,omitempty"`
+	MuxStatus   *wire.Mux            `json:"mux,omitempty"`
+	ConnState   wire.ConnState       `json:"state,omitzero"`
 }
 
 // Build identifies the version of a fleet-host program.
 type Build struct {
 	Version string `json:"version"`
-	// Program is the modification time of the program file, in Unix nanoseconds. It tells apart builds whose
+	// ProgramModTime is the modification time of the program file, in Unix nanoseconds. It tells apart builds whose
 	// versions do not.
-	Program int64 `json:"program"`
+	ProgramModTime int64 `json:"program"`
 }
 
-// KeyOf returns the digest of a resolved SSH configuration. The digest covers the host, port, user, keys,
+// RouteKeyOf returns the digest of a resolved SSH configuration. The digest covers the host, port, user, keys,
 // ssh-agent and algorithms of each hop. Commands with the same digest share a connection.
-func KeyOf(c *sshconfig.Chain) (string, error) {
+func RouteKeyOf(c *sshconfig.Chain) (string, error) {
 	h := sha256.New()
 	enc := json.NewEncoder(h)
 	for _, hop := range c.Hops() {
@@ -184,5 +184,5 @@ func ErrorToWire(err error) *wire.CLIErrorDetail {
 		return nil
 	}
 	f := fault.Of(err)
-	return &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
+	return &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.ExitStatus}
 }

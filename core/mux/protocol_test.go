@@ -14,7 +14,7 @@ import (
 
 func TestReadMessageLeavesFollowingBytes(t *testing.T) {
 	var b bytes.Buffer
-	want := Hello{Op: OpStream, Key: "k", Host: "box", Machine: "m_x", Build: Build{Version: "1", Program: 7}}
+	want := Hello{Op: OpStream, RouteKey: "k", Host: "box", MachineID: "m_x", Build: Build{Version: "1", ProgramModTime: 7}}
 	if err := WriteMessage(&b, want); err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestReadMessageLeavesFollowingBytes(t *testing.T) {
 }
 
 func TestLongMessagesAreRefused(t *testing.T) {
-	if err := WriteMessage(io.Discard, Answer{Note: strings.Repeat("x", MaxMessage)}); err == nil {
+	if err := WriteMessage(io.Discard, Answer{VerboseNote: strings.Repeat("x", MaxMessage)}); err == nil {
 		t.Error("a message beyond the bound was sent")
 	}
 	var v Hello
@@ -44,7 +44,7 @@ func TestKeyOfDependsOnEverySetting(t *testing.T) {
 		c := &sshconfig.Chain{Jumps: []*sshconfig.Config{{HostName: "bastion", Port: 22, User: "jump"}},
 			Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana", IdentityFiles: []string{"/k"}, IdentityAgent: "/a"}}
 		change(c)
-		k, err := KeyOf(c)
+		k, err := RouteKeyOf(c)
 		if err != nil {
 			t.Fatal(err)
 		}

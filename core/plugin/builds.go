@@ -25,25 +25,25 @@ import (
 // ownPlatform is the platform of this computer.
 const ownPlatform = runtime.GOOS + "/" + runtime.GOARCH
 
-func buildPath(plugin, platform string) string {
+func platformBuildPath(plugin, platform string) string {
 	return plugin + "." + strings.ReplaceAll(platform, "/", "-")
 }
 
-// Build is a vendor's probe or service manager for one platform.
-type Build struct {
-	Path  string
-	Entry lock.Entry // for the lock file of an artifact
+// PlatformBuild is a vendor's probe or service manager for one platform.
+type PlatformBuild struct {
+	Path      string
+	LockEntry lock.Entry // for the lock file of an artifact
 }
 
-// Plugin describes the build as a machine reports it.
-func (b Build) Plugin() wire.MachinePlugin {
-	d := b.Entry.Description
-	return wire.MachinePlugin{Name: string(d.Kind) + "-" + d.Name, Version: d.Version, SHA256: b.Entry.SHA256}
+// AsMachinePlugin describes the build as a machine reports it.
+func (b PlatformBuild) AsMachinePlugin() wire.MachinePlugin {
+	d := b.LockEntry.Description
+	return wire.MachinePlugin{Name: string(d.Kind) + "-" + d.Name, Version: d.Version, SHA256: b.LockEntry.SHA256}
 }
 
-// BuildsFor returns the installed plugins of vendors for machines of a platform. leftOut has one sentence for each plugin
+// VendorBuildsFor returns the installed plugins of vendors for machines of a platform. leftOut has one sentence for each plugin
 // or newer version that is meant for these machines and does not go there.
-func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []string, err error) {
+func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, leftOut []string, err error) {
 	found, _, err := c.Discover()
 	if err != nil {
 		return nil, nil, err
@@ -51,28 +51,28 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 
 	platform := goos + "/" + goarch
 	for _, f := range found {
-		e := f.Entry
-		isActiveFile := e.File != "" && f.State != StateShadowed
+		e := f.LockEntry
+		isActiveFile := e.FileName != "" && f.State != StateShadowed
 		if f.IsBundled || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
 
 		if newer := newerShadowed(found, f); newer != nil {
 			leftOut = append(leftOut, fmt.Sprintf("%s (version %s) shadows the newer version %s in %s; to use the newer one, run: fleet plugin rm %s-%s",
-				f.Path, e.Description.Version, newer.Entry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
+				f.Path, e.Description.Version, newer.LockEntry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
 		}
 
-		b := Build{Path: f.Path, Entry: lock.Entry{File: e.File, SHA256: e.SHA256, Description: e.Description}}
+		b := PlatformBuild{Path: f.Path, LockEntry: lock.Entry{FileName: e.FileName, SHA256: e.SHA256, Description: e.Description}}
 		if platform != ownPlatform {
-			b.Path = buildPath(f.Path, platform)
-			b.Entry.SHA256 = e.Builds[platform]
+			b.Path = platformBuildPath(f.Path, platform)
+			b.LockEntry.SHA256 = e.OtherBuildsSHA256[platform]
 		}
 
 		switch {
 		case f.State == StateRefused:
-			leftOut = append(leftOut, fmt.Sprintf("%s will not be installed on machines: %s", f.Path, f.Why))
-		case b.Entry.SHA256 == "":
-			leftOut = append(leftOut, fmt.Sprintf("machines with %s will not get %s, because this workstation has no build for them", platform, e.File))
+			leftOut = append(leftOut, fmt.Sprintf("%s will not be installed on machines: %s", f.Path, f.StateReason))
+		case b.LockEntry.SHA256 == "":
+			leftOut = append(leftOut, fmt.Sprintf("machines with %s will not get %s, because this workstation has no build for them", platform, e.FileName))
 		default:
 			builds = append(builds, b)
 		}
@@ -82,35 +82,35 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 }
 
 // newerShadowed returns a newer version of the plugin that f takes precedence over, or nil.
-func newerShadowed(found []Found, f Found) *Found {
+func newerShadowed(found []Candidate, f Candidate) *Candidate {
 	for i, other := range found {
 		hidden := other.State == StateShadowed && other.Kind == f.Kind && other.Name == f.Name
-		if hidden && artifact.NewerPlugin(other.Entry.Description.Version, f.Entry.Description.Version) {
+		if hidden && artifact.NewerPlugin(other.LockEntry.Description.Version, f.LockEntry.Description.Version) {
 			return &found[i]
 		}
 	}
 	return nil
 }
 
-// ReadBuild returns the program, if it has the hash that was recorded when it was installed.
-func (c *Catalog) ReadBuild(b Build) ([]byte, error) {
+// ReadVerifiedBuild returns the program, if it has the hash that was recorded when it was installed.
+func (c *Catalog) ReadVerifiedBuild(b PlatformBuild) ([]byte, error) {
 	const hint = "install the plugin again with fleet plugin install"
-	program, err := readBounded(b.Path)
+	program, err := readPluginFile(b.Path)
 	if err != nil {
-		return nil, c.pluginError(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", describeError(err)).WithHint(hint)
+		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "cannot be read: %s", errorTextWithoutPath(err)).WithHint(hint)
 	}
-	if hashOf(program) != b.Entry.SHA256 {
-		return nil, c.pluginError(CodeAltered, b.Path, b.Entry.Description.Version, "has changed since it was installed").WithHint(hint)
+	if sha256Hex(program) != b.LockEntry.SHA256 {
+		return nil, c.pluginError(CodeAltered, b.Path, b.LockEntry.Description.Version, "has changed since it was installed").WithHint(hint)
 	}
 	return program, nil
 }
 
-func hashOf(program []byte) string { return fmt.Sprintf("%x", sha256.Sum256(program)) }
+func sha256Hex(program []byte) string { return fmt.Sprintf("%x", sha256.Sum256(program)) }
 
-// platforms lists the platforms of an entry's builds.
-func platforms(e lock.Entry) []string {
+// buildPlatforms lists the platforms of an entry's builds.
+func buildPlatforms(e lock.Entry) []string {
 	all := []string{ownPlatform}
-	for platform := range e.Builds {
+	for platform := range e.OtherBuildsSHA256 {
 		all = append(all, platform)
 	}
 	slices.Sort(all)
@@ -145,7 +145,7 @@ type buildFile struct {
 func readBuilds(paths []string) (own buildFile, others map[string]buildFile, err error) {
 	others = map[string]buildFile{}
 	for _, path := range paths {
-		program, err := readBounded(path)
+		program, err := readPluginFile(path)
 		if err != nil {
 			return own, nil, fmt.Errorf("cannot read %s: %w", path, err)
 		}
@@ -174,13 +174,13 @@ func readBuilds(paths []string) (own buildFile, others map[string]buildFile, err
 	return own, others, nil
 }
 
-// replaceBuilds stores the builds for other platforms beside a plugin, and removes all former builds.
-func replaceBuilds(plugin string, builds map[string]buildFile) (err error) {
+// replaceForeignBuilds stores the builds for other platforms beside a plugin, and removes all former builds.
+func replaceForeignBuilds(plugin string, builds map[string]buildFile) (err error) {
 	for _, platform := range slices.AppendSeq(slices.Collect(maps.Values(elfPlatforms)), maps.Values(machOPlatforms)) {
 		if b, given := builds[platform]; given {
-			err = durable.WriteFile(buildPath(plugin, platform), b.program, 0o644)
+			err = durable.WriteFile(platformBuildPath(plugin, platform), b.program, 0o644)
 		} else {
-			err = durable.Remove(buildPath(plugin, platform))
+			err = durable.Remove(platformBuildPath(plugin, platform))
 		}
 		if err != nil {
 			return err
@@ -189,9 +189,9 @@ func replaceBuilds(plugin string, builds map[string]buildFile) (err error) {
 	return nil
 }
 
-// isLockedBuild reports whether the file is a build for another platform that the lock lists.
-func isLockedBuild(l lock.Lock, file string) bool {
+// isListedForeignBuild reports whether the file is a build for another platform that the lock lists.
+func isListedForeignBuild(l lock.Lock, file string) bool {
 	plugin, platform, _ := strings.Cut(file, ".")
 	e, _ := l.Get(plugin)
-	return e.Builds[strings.Replace(platform, "-", "/", 1)] != ""
+	return e.OtherBuildsSHA256[strings.Replace(platform, "-", "/", 1)] != ""
 }

@@ -30,35 +30,35 @@ func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 	}
 
 	for _, bad := range []string{own, writeBuild(t, "not a program")} {
-		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).Exit != fault.Usage {
+		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%s: Install: got %v, want an error with exit fault.Usage", bad, err)
 		}
 	}
 
-	builds, _, err := c.BuildsFor("linux", "arm")
+	builds, _, err := c.VendorBuildsFor("linux", "arm")
 	if err != nil || len(builds) != 1 {
 		t.Fatalf(`BuildsFor("linux", "arm"): got builds %v, error %v; want 1 entry in builds and no error`, builds, err)
 	}
 
-	if program, err := c.ReadBuild(builds[0]); string(program) != armHeader {
+	if program, err := c.ReadVerifiedBuild(builds[0]); string(program) != armHeader {
 		t.Errorf("got %.30q, %v", program, err)
 	}
 
 	os.WriteFile(builds[0].Path, []byte("altered"), 0o644)
-	if _, err := c.ReadBuild(builds[0]); fault.CodeOf(err) != plugin.CodeAltered {
+	if _, err := c.ReadVerifiedBuild(builds[0]); fault.CodeOf(err) != plugin.CodeAltered {
 		t.Errorf("an altered build: %v", err)
 	}
 
-	if builds, leftOut, _ := c.BuildsFor("darwin", "arm64"); len(builds)+len(leftOut) > 0 {
+	if builds, leftOut, _ := c.VendorBuildsFor("darwin", "arm64"); len(builds)+len(leftOut) > 0 {
 		t.Errorf("a platform that is not a target: %v, %v", builds, leftOut)
 	}
 
 	c.Install(t.Context(), own)
-	if builds, leftOut, _ := c.BuildsFor("linux", "arm"); len(builds) > 0 || len(leftOut) != 1 {
+	if builds, leftOut, _ := c.VendorBuildsFor("linux", "arm"); len(builds) > 0 || len(leftOut) != 1 {
 		t.Errorf("the build of a former version: %v, %v", builds, leftOut)
 	}
 	c.Install(t.Context(), own, arm)
-	err = c.Remove("acme")
+	err = c.Uninstall("acme")
 	if left, _ := os.ReadDir(c.InstallDir); err != nil || len(left) > 0 {
 		t.Errorf("after the removal: %v, %v", left, err)
 	}
@@ -70,7 +70,7 @@ func FuzzTwoBuildsForOnePlatformAreRefused(f *testing.F) {
 	f.Fuzz(func(t *testing.T, header string) {
 		c, _ := home(t)
 		build := writeBuild(t, header)
-		if _, err := c.Install(t.Context(), build, build); err == nil || fault.Of(err).Exit != fault.Usage {
+		if _, err := c.Install(t.Context(), build, build); err == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -82,7 +82,7 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 		warns    bool
 	}{{"1.1.0", true}, {"1.0.0", false}, {"0.9.0", false}} {
 		catalog, _ := home(t)
-		system := plugin.ForSystem("/", t.TempDir())
+		system := plugin.SystemWideCatalog("/", t.TempDir())
 		packager, _ := home(t) // only root can install through the system's catalog
 		packager.InstallDir = system.InstallDir
 		for _, into := range []*plugin.Catalog{catalog, packager} {
@@ -93,9 +93,9 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 
 		locked, _ := os.ReadFile(packager.PersonLockFile)
 		os.WriteFile(system.PersonLockFile, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
-		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
+		catalog.SearchDirs = append(catalog.SearchDirs, system.SearchDirs[1])
 
-		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
+		builds, warnings, err := catalog.VendorBuildsFor(runtime.GOOS, runtime.GOARCH)
 		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
 			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one",
 				c.packaged, builds, warnings, err)

@@ -17,36 +17,36 @@ type Service struct {
 
 // ServiceManagerList lists the service manager plugins for a platform.
 type ServiceManagerList struct {
-	Names   []string // those that fleet runs
-	Refused []string // "NAME: REASON" for each one that fleet refuses to run
+	UsableNames        []string // those that fleet runs
+	RefusedWithReasons []string // "NAME: REASON" for each one that fleet refuses to run
 }
 
-// ServiceManagers returns the service manager plugins that support the platform, and those whose platforms are unknown
+// ListServiceManagers returns the service manager plugins that support the platform, and those whose platforms are unknown
 // because fleet refuses to run them.
-func ServiceManagers(found []Found, goos, goarch string) (m ServiceManagerList) {
+func ListServiceManagers(found []Candidate, goos, goarch string) (m ServiceManagerList) {
 	for _, f := range found {
 		switch {
 		case f.Kind != sdk.KindService:
 		case f.State == StateRefused:
-			m.Refused = append(m.Refused, f.Name+": "+f.Why)
-		case f.State == StateTaken && f.Entry.Description.ActsOn(goos, goarch):
-			m.Names = append(m.Names, f.Name)
+			m.RefusedWithReasons = append(m.RefusedWithReasons, f.Name+": "+f.StateReason)
+		case f.State == StateTaken && f.LockEntry.Description.ActsOn(goos, goarch):
+			m.UsableNames = append(m.UsableNames, f.Name)
 		}
 	}
 	return m
 }
 
-// LaunchService starts the service manager plugin with this name, such as systemd.
-func (c *Catalog) LaunchService(ctx context.Context, name string) (*Service, error) {
-	f, err := c.Find(sdk.KindService, name)
+// LaunchServiceManager starts the service manager plugin with this name, such as systemd.
+func (c *Catalog) LaunchServiceManager(ctx context.Context, name string) (*Service, error) {
+	f, err := c.FindRunnable(sdk.KindService, name)
 	if err != nil {
 		return nil, err
 	}
-	return c.launchService(ctx, f)
+	return c.launchServiceManager(ctx, f)
 }
 
-func (c *Catalog) launchService(ctx context.Context, f Found) (*Service, error) {
-	machines := sdk.NewMachines(f.Entry.Description)
+func (c *Catalog) launchServiceManager(ctx context.Context, f Candidate) (*Service, error) {
+	machines := sdk.NewMachines(f.LockEntry.Description)
 	p, err := c.launch(ctx, f, machines.Register)
 	if err != nil {
 		return nil, err
@@ -62,15 +62,15 @@ type Probe struct {
 
 // LaunchProbe starts the probe plugin with this name, such as host.
 func (c *Catalog) LaunchProbe(ctx context.Context, name string) (*Probe, error) {
-	f, err := c.Find(sdk.KindProbe, name)
+	f, err := c.FindRunnable(sdk.KindProbe, name)
 	if err != nil {
 		return nil, err
 	}
 	return c.launchProbe(ctx, f)
 }
 
-func (c *Catalog) launchProbe(ctx context.Context, f Found) (*Probe, error) {
-	machines := sdk.NewMachines(f.Entry.Description)
+func (c *Catalog) launchProbe(ctx context.Context, f Candidate) (*Probe, error) {
+	machines := sdk.NewMachines(f.LockEntry.Description)
 	p, err := c.launch(ctx, f, machines.Register)
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (c *Catalog) launchProbe(ctx context.Context, f Found) (*Probe, error) {
 // Transport is a running transport plugin.
 type Transport struct {
 	*Process
-	connectionID string // identifies the connection in a shared process; empty if the process is not shared
+	sharedConnID string // identifies the connection in a shared process; empty if the process is not shared
 	socketDir    string // see SocketDir
 	closeFunc    func() error
 }
@@ -99,7 +99,7 @@ func (c *Catalog) LaunchTransport(ctx context.Context, name string, th sdk.Trans
 	return c.launchTransport(ctx, f, th)
 }
 
-func (c *Catalog) launchTransport(ctx context.Context, f Found, th sdk.TransportHost) (*Transport, error) {
+func (c *Catalog) launchTransport(ctx context.Context, f Candidate, th sdk.TransportHost) (*Transport, error) {
 	if th == nil {
 		th = sdk.NoTransportHost{}
 	}
@@ -107,5 +107,5 @@ func (c *Catalog) launchTransport(ctx context.Context, f Found, th sdk.Transport
 	if err != nil {
 		return nil, err
 	}
-	return &Transport{Process: p, socketDir: p.dir.path, closeFunc: p.Close}, nil
+	return &Transport{Process: p, socketDir: p.runDir.path, closeFunc: p.Close}, nil
 }

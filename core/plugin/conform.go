@@ -18,12 +18,12 @@ const schemaPluginTest = "fleet.plugin-test/v1"
 
 // TestDoc is fleet.plugin-test/v1, the result of `fleet plugin test`.
 type TestDoc struct {
-	Schema string         `json:"schema"`
-	File   string         `json:"file"`
-	Host   string         `json:"host"`   // the host that the test ran on; empty for this machine
-	Plugin *PluginDoc     `json:"plugin"` // null if the plugin has no valid description
-	OK     bool           `json:"ok"`
-	Checks []TestCheckDoc `json:"checks"`
+	Schema   string         `json:"schema"`
+	File     string         `json:"file"`
+	HostName string         `json:"host"`   // the host that the test ran on; empty for this machine
+	Plugin   *PluginDoc     `json:"plugin"` // null if the plugin has no valid description
+	OK       bool           `json:"ok"`
+	Checks   []TestCheckDoc `json:"checks"`
 }
 
 // TestCheckDoc is the result of one check.
@@ -37,10 +37,10 @@ type TestCheckDoc struct {
 type TestHost struct {
 	Name string // the host name as the person typed it; empty for this machine
 	Host sdk.Host
-	// PrepareService prepares the machine for a test service, and CleanUp removes everything that the test left behind. If
+	// PrepareTestService prepares the machine for a test service, and CleanUp removes everything that the test left behind. If
 	// both are nil, the test changes nothing on the machine.
-	PrepareService func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
-	CleanUp        func(ctx context.Context) error
+	PrepareTestService func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
+	CleanUp            func(ctx context.Context) error
 	// StartJumpHosts starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
 	StartJumpHosts func() (JumpHosts, error)
 	// ProxyCommand returns a shell command that connects its standard input and output to
@@ -48,15 +48,15 @@ type TestHost struct {
 	ProxyCommand func(host string, port int) string
 	// TransportOptions are passed to a transport with every target.
 	TransportOptions map[string]string
-	// LogIn logs in to the machine over a connection that the transport opens. If it is nil,
+	// TrySSHLogin logs in to the machine over a connection that the transport opens. If it is nil,
 	// the transport is tested only with servers on this machine.
-	LogIn func(ctx context.Context, d conformance.Dialer) error
+	TrySSHLogin func(ctx context.Context, d conformance.Dialer) error
 }
 
-// Test runs the conformance tests for the plugin at path. The plugin does not have to be
+// RunConformanceTests runs the conformance tests for the plugin at path. The plugin does not have to be
 // in a lock file, because the person named it explicitly.
-func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc, error) {
-	doc := TestDoc{Schema: schemaPluginTest, File: path, Host: host.Name, OK: true, Checks: []TestCheckDoc{}}
+func (c *Catalog) RunConformanceTests(ctx context.Context, path string, host TestHost) (TestDoc, error) {
+	doc := TestDoc{Schema: schemaPluginTest, File: path, HostName: host.Name, OK: true, Checks: []TestCheckDoc{}}
 	add := func(checks ...conformance.Check) {
 		for _, k := range checks {
 			t := TestCheckDoc{Name: k.Name, Status: "ok", Detail: k.Detail}
@@ -79,25 +79,25 @@ func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc
 		return err == nil
 	}
 
-	d, sum, err := c.Describe(ctx, path)
+	d, sum, err := c.DescribeAndHash(ctx, path)
 	if !outcome("describe prints a valid description", err) {
 		return doc, ctx.Err()
 	}
 
-	f := Found{
+	f := Candidate{
 		Kind: d.Kind, Name: d.Name, Path: path, State: StateTaken,
-		Entry: lock.Entry{File: filepath.Base(path), SHA256: sum, Description: d},
+		LockEntry: lock.Entry{FileName: filepath.Base(path), SHA256: sum, Description: d},
 	}
 
 	p := f.doc()
 	p.Locked = false
 	doc.Plugin = &p
-	if code, why, _ := c.checkProtocol(d); code != "" {
+	if code, why, _ := c.protocolMismatch(d); code != "" {
 		outcome("fleet supports the plugin's protocol", errors.New(why))
 		return doc, ctx.Err()
 	}
 
-	end, err := c.runChecks(ctx, f, host, add, outcome)
+	end, err := c.launchAndRunChecks(ctx, f, host, add, outcome)
 	if !outcome("the plugin starts in time", err) {
 		return doc, ctx.Err()
 	}
@@ -106,11 +106,11 @@ func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc
 	return doc, ctx.Err()
 }
 
-// runChecks starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
-func (c *Catalog) runChecks(
-	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
+// launchAndRunChecks starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
+func (c *Catalog) launchAndRunChecks(
+	ctx context.Context, f Candidate, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
-	d := f.Entry.Description
+	d := f.LockEntry.Description
 	switch f.Kind {
 	case sdk.KindProbe:
 		probe, err := c.launchProbe(ctx, f)
@@ -118,12 +118,12 @@ func (c *Catalog) runChecks(
 			return nil, err
 		}
 		add(conformance.Probe(ctx, probe, conformance.ProbeEnv{Description: d, Host: host.Host})...)
-		return probe.checkCleanExit, nil
+		return probe.closeAndCheckExit, nil
 	case sdk.KindTransport:
 		return c.runTransportChecks(ctx, f, host, add, outcome)
 	}
 
-	s, err := c.launchService(ctx, f)
+	s, err := c.launchServiceManager(ctx, f)
 	if err != nil {
 		return nil, err
 	}
@@ -133,18 +133,18 @@ func (c *Catalog) runChecks(
 		return nil, errors.Join(err, s.Close())
 	}
 
-	env := conformance.ServiceEnv{Host: host.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
-	if host.PrepareService != nil {
-		env, err = host.PrepareService(ctx, s)
-		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, host.CleanUp)) }()
+	env := conformance.ServiceEnv{Host: host.Host, Facts: facts, Spec: exampleServiceSpec(ctx, s, facts)}
+	if host.PrepareTestService != nil {
+		env, err = host.PrepareTestService(ctx, s)
+		defer func() { outcome("the plugin leaves nothing behind", removeTestService(ctx, s, env, host.CleanUp)) }()
 		if !outcome("the machine is ready for a test service", err) {
-			return s.checkCleanExit, nil
+			return s.closeAndCheckExit, nil
 		}
 	}
 
 	env.Description = d
 	add(conformance.Service(ctx, s, env)...)
-	return s.checkCleanExit, nil
+	return s.closeAndCheckExit, nil
 }
 
 // JumpHosts is a set of running jump hosts, together with a TransportHost that trusts their host keys.
@@ -156,9 +156,9 @@ type JumpHosts interface {
 
 // runTransportChecks tests each connection method in the transport's Description.Ways.
 func (c *Catalog) runTransportChecks(
-	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
+	ctx context.Context, f Candidate, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
-	if err := CheckOptions(f.Entry.Description, host.TransportOptions); err != nil {
+	if err := CheckTransportOptions(f.LockEntry.Description, host.TransportOptions); err != nil {
 		return nil, err
 	}
 
@@ -186,7 +186,7 @@ func (c *Catalog) runTransportChecks(
 		return nil, errors.Join(err, done())
 	}
 
-	ways := f.Entry.Description.Ways
+	ways := f.LockEntry.Description.Ways
 	if len(ways) == 0 {
 		ways = []string{sdk.WayDirect}
 	}
@@ -216,35 +216,35 @@ func (c *Catalog) runTransportChecks(
 			}
 		}
 
-		checks := conformance.Transport(ctx, dialer{t, host.TransportOptions}, env)
+		checks := conformance.Transport(ctx, transportDialer{t, host.TransportOptions}, env)
 		for i := range checks {
 			checks[i].Name = prefix + checks[i].Name
 		}
 
 		add(checks...)
-		if host.LogIn != nil {
-			outcome(prefix+"SSH works over the connection", host.LogIn(ctx, targetFillingDialer{dialer{t, host.TransportOptions}, complete}))
+		if host.TrySSHLogin != nil {
+			outcome(prefix+"SSH works over the connection", host.TrySSHLogin(ctx, targetFillingDialer{transportDialer{t, host.TransportOptions}, complete}))
 		}
 	}
 
-	return func() error { return errors.Join(t.checkCleanExit(), done()) }, nil
+	return func() error { return errors.Join(t.closeAndCheckExit(), done()) }, nil
 }
 
 // targetFillingDialer wraps a transport under test. It adds jump hosts or a ProxyCommand to any target that has neither.
 type targetFillingDialer struct {
-	dialer
-	fillTarget func(*sdk.Target)
+	transportDialer
+	addJumpsOrProxy func(*sdk.Target)
 }
 
 func (d targetFillingDialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
 	if len(t.Jumps) == 0 && t.Proxy.Command == "" {
-		d.fillTarget(&t)
+		d.addJumpsOrProxy(&t)
 	}
-	return d.dialer.Dial(ctx, t)
+	return d.transportDialer.Dial(ctx, t)
 }
 
-// cleanUp removes the test service, even if ctx was cancelled, for example by Ctrl-C.
-func cleanUp(ctx context.Context, s *Service, env conformance.ServiceEnv, clean func(context.Context) error) error {
+// removeTestService removes the test service, even if ctx was cancelled, for example by Ctrl-C.
+func removeTestService(ctx context.Context, s *Service, env conformance.ServiceEnv, clean func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	var disable, reload error
@@ -258,20 +258,20 @@ func cleanUp(ctx context.Context, s *Service, env conformance.ServiceEnv, clean 
 	return errors.Join(disable, err, reload)
 }
 
-type dialer struct {
-	t       *Transport
-	options map[string]string
+type transportDialer struct {
+	transport        *Transport
+	transportOptions map[string]string
 }
 
-func (d dialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
-	t.Options = d.options
-	conn, _, err := d.t.Dial(ctx, t)
+func (d transportDialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
+	t.Options = d.transportOptions
+	conn, _, err := d.transport.Dial(ctx, t)
 	return conn, err
 }
 
-// exampleSpec describes a service that is never started. It uses user scope unless the service manager supports
+// exampleServiceSpec describes a service that is never started. It uses user scope unless the service manager supports
 // only system scope.
-func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spec {
+func exampleServiceSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spec {
 	spec := sdk.Spec{
 		Name: "fleet-conformance", Scope: sdk.ScopeUser, User: f.User,
 		Argv:    []string{"/srv/fleet-conformance/current/agentd", "run"},
@@ -291,11 +291,11 @@ func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spe
 	return spec
 }
 
-// checkCleanExit closes the plugin. It returns an error if the plugin did not exit with status
+// closeAndCheckExit closes the plugin. It returns an error if the plugin did not exit with status
 // 0, for example because it had to be killed.
-func (p *Process) checkCleanExit() error {
+func (p *Process) closeAndCheckExit() error {
 	err := p.Close()
-	if how := p.proc.describeExit(); how != "exit status 0" && err == nil {
+	if how := p.child.describeExit(); how != "exit status 0" && err == nil {
 		err = errors.New("the plugin did not exit with status 0 when fleet stopped it: " + how)
 	}
 	return err

@@ -22,7 +22,7 @@ func (l limited) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendere
 
 func TestExampleServiceHasScopeThatPluginSupports(t *testing.T) {
 	for _, scope := range []sdk.Scope{sdk.ScopeUser, sdk.ScopeSystem} {
-		if got := exampleSpec(t.Context(), limited{scope: scope}, sdk.Facts{User: "dana"}).Scope; got != scope {
+		if got := exampleServiceSpec(t.Context(), limited{scope: scope}, sdk.Facts{User: "dana"}).Scope; got != scope {
 			t.Errorf("scope %s, want %s", got, scope)
 		}
 	}

@@ -37,7 +37,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		got <- acceptResult{conn, err}
 	}()
 
-	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.connectionID), target, path)
+	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.sharedConnID), target, path)
 	if err == nil {
 		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
 		_ = l.SetDeadline(time.Now().Add(time.Second))
@@ -53,7 +53,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		}
 		return nil, false, err
 	case r.err != nil:
-		return nil, false, t.catalog.pluginError(CodeGarbled, t.found.Path, t.found.Entry.Description.Version, "did not pass the connection to fleet: %s", r.err).
+		return nil, false, t.catalog.pluginError(CodeGarbled, t.candidate.Path, t.candidate.LockEntry.Description.Version, "did not pass the connection to fleet: %s", r.err).
 			WithHint("upgrade the plugin, or report the problem to its vendor")
 	}
 
@@ -80,7 +80,7 @@ func acceptTargetConn(l *net.UnixListener) (net.Conn, error) {
 		return nil, err
 	}
 
-	fds, err := parseDescriptors(oob[:oobn])
+	fds, err := parsePassedFDs(oob[:oobn])
 	if err == nil && n == 1 && b[0] == sdk.HandoverStream && len(fds) == 0 {
 		return u, u.SetReadDeadline(time.Time{})
 	}
@@ -99,7 +99,7 @@ func acceptTargetConn(l *net.UnixListener) (net.Conn, error) {
 	return nil, errors.Join(err, errors.New("the plugin sent neither a file descriptor nor a stream"))
 }
 
-func parseDescriptors(oob []byte) (fds []int, err error) {
+func parsePassedFDs(oob []byte) (fds []int, err error) {
 	if len(oob) == 0 {
 		return nil, nil
 	}

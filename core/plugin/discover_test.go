@@ -22,13 +22,13 @@ func stateOf(t *testing.T, c *plugin.Catalog, path string) plugin.PathDoc {
 		t.Fatal(err)
 	}
 
-	for _, p := range doc.Paths {
+	for _, p := range doc.SearchedPaths {
 		if p.Path == path {
 			return p
 		}
 	}
 
-	t.Fatalf("%s was not tried: %+v", path, doc.Paths)
+	t.Fatalf("%s was not tried: %+v", path, doc.SearchedPaths)
 	return plugin.PathDoc{}
 }
 
@@ -47,7 +47,7 @@ func TestFilesWithOtherNamesAreIgnored(t *testing.T) { // R40
 		}
 	}
 
-	if _, err := c.Find(sdk.KindProbe, "host"); err != nil {
+	if _, err := c.FindRunnable(sdk.KindProbe, "host"); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(mark); err == nil {
@@ -97,7 +97,7 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 
-	c.InstallDir, c.Dirs[0].Path = deep, deep
+	c.InstallDir, c.SearchDirs[0].Path = deep, deep
 	path := withBad(t, c, "fine")
 	_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	clear(t, err, plugin.CodeNotTaken, path, "other accounts can write to "+filepath.Dir(deep))
@@ -131,7 +131,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	// A lock file in the person's plugin directory is ignored, because the build did not
 	// write it.
 	if err := lock.Write(filepath.Join(d, "mine", lock.FileName), lock.Lock{Plugins: []lock.Entry{{
-		File: filepath.Base(path), SHA256: strings.Repeat("a", 64), Description: sdk.Description{
+		FileName: filepath.Base(path), SHA256: strings.Repeat("a", 64), Description: sdk.Description{
 			Schema: sdk.SchemaDescription, Kind: sdk.KindProbe, Name: "bad-fine", Version: "1", Protocols: []string{"fleet.probe.v1"},
 		},
 	}}}); err != nil {
@@ -194,7 +194,7 @@ func TestOwnPluginsOfWritableLockAreRefused(t *testing.T) { // R40
 	if err := os.Chmod(filepath.Join(d, "own", lock.FileName), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Find(sdk.KindProbe, "host"); err == nil || !strings.Contains(err.Error(), "other accounts can write") {
+	if _, err := c.FindRunnable(sdk.KindProbe, "host"); err == nil || !strings.Contains(err.Error(), "other accounts can write") {
 		t.Errorf(`Find(sdk.KindProbe, "host"): got %v, want an error containing "other accounts can write"`, err)
 	}
 }
@@ -229,7 +229,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 		t.Errorf("installing again: %v", err)
 	}
 
-	if err := c.Remove("probe-acme"); err != nil {
+	if err := c.Uninstall("probe-acme"); err != nil {
 		t.Error(err)
 	}
 	if _, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "acme"); err == nil {
@@ -237,7 +237,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	}
 
 	var e *fault.Error
-	if err := c.Remove("probe-acme"); !errors.As(err, &e) || e.Exit != fault.NotFound {
+	if err := c.Uninstall("probe-acme"); !errors.As(err, &e) || e.ExitStatus != fault.NotFound {
 		t.Errorf("removing again: %v", err)
 	}
 
@@ -301,7 +301,7 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 
 	for _, p := range paths {
 		t.Run(filepath.Base(p), func(t *testing.T) {
-			doc, err := c.Test(timeoutContext(t, 2*time.Minute), p, plugin.TestHost{Host: here(t)})
+			doc, err := c.RunConformanceTests(timeoutContext(t, 2*time.Minute), p, plugin.TestHost{Host: here(t)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -325,7 +325,7 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	c, d := home(t)
 	c.Timeouts.Start, c.Timeouts.Call = 2*time.Second, time.Second
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
-		doc, err := c.Test(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.TestHost{Host: here(t)})
+		doc, err := c.RunConformanceTests(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.TestHost{Host: here(t)})
 		if err != nil || doc.OK {
 			t.Errorf("%s: Test: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
 		}
@@ -335,12 +335,12 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 
 func TestMissingPluginHintFitsInstallation(t *testing.T) {
 	c, dir := home(t)
-	_, err := c.Find(sdk.KindService, "absent")
+	_, err := c.FindRunnable(sdk.KindService, "absent")
 	if hint := fault.Of(err).Hint; !strings.Contains(hint, "make install") {
 		t.Errorf("without fleet's own plugins, the hint is %q; want make install", hint)
 	}
 	withOwn(t, dir)
-	_, err = catalogIn(dir).Find(sdk.KindService, "absent")
+	_, err = catalogIn(dir).FindRunnable(sdk.KindService, "absent")
 	if hint := fault.Of(err).Hint; !strings.Contains(hint, "fleet plugin ls") {
 		t.Errorf("with fleet's own plugins, the hint is %q; want fleet plugin ls", hint)
 	}

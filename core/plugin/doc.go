@@ -8,7 +8,7 @@
 //     plugin directories, never in PATH. The package refuses the file if anyone other than this account or root
 //     can write to the file or to a directory above it. The package opens the file once and hashes it while
 //     making a private copy. The hash must match the lock, and only the copy is executed (R40). One copy serves
-//     many starts (see verifiedImage), and a Pool lets one process serve many machines.
+//     many starts (see verifiedCopy), and a Pool lets one process serve many machines.
 //   - Nothing hangs. Starting, calling and stopping a plugin all have deadlines. Stopping a plugin kills its
 //     process group. A child process that left the group can keep the plugin's pipes open, but the package does
 //     not wait for them to close (R41).

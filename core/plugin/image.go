@@ -12,37 +12,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxPlugin is the size limit for a plugin file, in bytes.
-const maxPlugin = 512 << 20
+// maxPluginSize is the size limit for a plugin file, in bytes.
+const maxPluginSize = 512 << 20
 
-// image is a private, executable copy of a plugin.
-type image struct {
-	path   string // the path to execute
-	sha256 string
-	file   *os.File // keeps an anonymous copy alive; nil if the copy is a file in a directory
+// execCopy is a private, executable copy of a plugin.
+type execCopy struct {
+	execPath string // the path to execute
+	sha256   string
+	memfd    *os.File // keeps an anonymous copy alive; nil if the copy is a file in a directory
 }
 
-// anonymousPath returns the path of an open file. It is /proc/PID/fd/N rather than /proc/self/fd/N, so that a script's
+// procFDPath returns the path of an open file. It is /proc/PID/fd/N rather than /proc/self/fd/N, so that a script's
 // interpreter can open it too.
-func anonymousPath(fd int) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd) }
+func procFDPath(fd int) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd) }
 
-// dup returns another reference to an anonymous image. Each reference is closed on its own.
-func (i *image) dup() (*image, error) {
-	fd, err := unix.FcntlInt(i.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+// dup returns another reference to an anonymous copy. Each reference is closed on its own.
+func (i *execCopy) dup() (*execCopy, error) {
+	fd, err := unix.FcntlInt(i.memfd.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	return &image{path: anonymousPath(fd), sha256: i.sha256, file: os.NewFile(uintptr(fd), i.file.Name())}, nil
+	return &execCopy{execPath: procFDPath(fd), sha256: i.sha256, memfd: os.NewFile(uintptr(fd), i.memfd.Name())}, nil
 }
 
-func (i *image) close() {
-	if i.file != nil {
-		i.file.Close()
+func (i *execCopy) close() {
+	if i.memfd != nil {
+		i.memfd.Close()
 	}
 }
 
-// openPlugin opens a plugin's file, and returns its stamp.
-func openPlugin(path string) (*os.File, fileStamp, error) {
+// openPluginFile opens a plugin's file, and returns its stamp.
+func openPluginFile(path string) (*os.File, fileStamp, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
 	if err != nil {
 		return nil, "", err
@@ -50,8 +50,8 @@ func openPlugin(path string) (*os.File, fileStamp, error) {
 
 	var st unix.Stat_t
 	err = unix.Fstat(int(f.Fd()), &st)
-	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPlugin) {
-		err = fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPlugin)
+	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPluginSize) {
+		err = fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPluginSize)
 	}
 	if err != nil {
 		f.Close()
@@ -65,24 +65,24 @@ func openPlugin(path string) (*os.File, fileStamp, error) {
 // no program can set.
 type fileStamp string
 
-// newImage copies a file and computes its hash. On Linux, the copy is an anonymous
+// newExecCopy copies a file and computes its hash. On Linux, the copy is an anonymous
 // file that nobody can change. On other systems, it is a file in the private
 // directory dir.
-func newImage(path, dir string) (*image, error) {
-	src, _, err := openPlugin(path)
+func newExecCopy(path, dir string) (*execCopy, error) {
+	src, _, err := openPluginFile(path)
 	if err != nil {
 		return nil, err
 	}
 	defer src.Close()
 
-	if img, err := anonymousImage(src, filepath.Base(path)); err == nil {
+	if img, err := copyToSealedMemfd(src, filepath.Base(path)); err == nil {
 		return img, nil
 	}
 	if _, err := src.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
 
-	return diskImage(src, filepath.Join(dir, "image"))
+	return copyToDisk(src, filepath.Join(dir, "image"))
 }
 
 // blockForks keeps this process from starting others until allow() is called. Call it before writing a program. A child
@@ -92,7 +92,7 @@ func blockForks() (allow func()) {
 	return syscall.ForkLock.RUnlock
 }
 
-func diskImage(src io.Reader, path string) (*image, error) {
+func copyToDisk(src io.Reader, path string) (*execCopy, error) {
 	allowForks := blockForks()
 	defer allowForks()
 
@@ -109,12 +109,12 @@ func diskImage(src io.Reader, path string) (*image, error) {
 		return nil, err
 	}
 
-	return &image{path: path, sha256: sum}, nil
+	return &execCopy{execPath: path, sha256: sum}, nil
 }
 
 func copyHashed(dst io.Writer, src io.Reader) (string, error) {
 	h := sha256.New()
-	if _, err := io.CopyBuffer(struct{ io.Writer }{io.MultiWriter(dst, h)}, io.LimitReader(src, maxPlugin+1), make([]byte, 256<<10)); err != nil {
+	if _, err := io.CopyBuffer(struct{ io.Writer }{io.MultiWriter(dst, h)}, io.LimitReader(src, maxPluginSize+1), make([]byte, 256<<10)); err != nil {
 		return "", err
 	}
 	return hex.EncodeToString(h.Sum(nil)), nil

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// anonymousImage copies the plugin to a sealed memory file.
-func anonymousImage(src io.Reader, name string) (*image, error) {
+// copyToSealedMemfd copies the plugin to a sealed memory file.
+func copyToSealedMemfd(src io.Reader, name string) (*execCopy, error) {
 	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		return nil, err
@@ -25,7 +25,7 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
 	}
 
-	path := anonymousPath(fd)
+	path := procFDPath(fd)
 	if err == nil {
 		err = unix.Access(path, unix.X_OK)
 	}
@@ -34,5 +34,5 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 		return nil, err
 	}
 
-	return &image{path: path, sha256: sum, file: f}, nil
+	return &execCopy{execPath: path, sha256: sum, memfd: f}, nil
 }

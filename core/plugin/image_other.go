@@ -7,4 +7,4 @@ import (
 	"io"
 )
 
-func anonymousImage(io.Reader, string) (*image, error) { return nil, errors.ErrUnsupported }
+func copyToSealedMemfd(io.Reader, string) (*execCopy, error) { return nil, errors.ErrUnsupported }

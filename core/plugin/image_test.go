@@ -20,10 +20,10 @@ func (d forkDetector) Read([]byte) (int, error) {
 
 func TestNoProcessStartsWhileCopyIsWritten(t *testing.T) {
 	dir := t.TempDir()
-	if err := replaceProgram(forkDetector{t}, filepath.Join(dir, "kept")); err != nil {
+	if err := writeExecutableAtomic(forkDetector{t}, filepath.Join(dir, "kept")); err != nil {
 		t.Error(err)
 	}
-	if _, err := diskImage(forkDetector{t}, filepath.Join(dir, "image")); err != nil {
+	if _, err := copyToDisk(forkDetector{t}, filepath.Join(dir, "image")); err != nil {
 		t.Error(err)
 	}
 }

@@ -278,7 +278,7 @@ func victim() {
 	case "probe":
 		_, err = c.LaunchProbe(ctx, name)
 	case "service":
-		_, err = c.LaunchService(ctx, name)
+		_, err = c.LaunchServiceManager(ctx, name)
 	case "transport":
 		_, err = c.LaunchTransport(ctx, name, nil)
 	case "starting":
@@ -417,7 +417,7 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 
 func TestMissingPluginErrorNamesDirectories(t *testing.T) { // R41
 	c, d := home(t)
-	_, err := c.LaunchService(timeoutContext(t, time.Second), "upstart")
+	_, err := c.LaunchServiceManager(timeoutContext(t, time.Second), "upstart")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeMissing {
 		t.Fatalf("missing plugin: got %v, want plugin.CodeMissing", err)

@@ -81,14 +81,14 @@ func home(t testing.TB) (*plugin.Catalog, string) {
 
 func catalogIn(d string) *plugin.Catalog {
 	return &plugin.Catalog{
-		Dirs: []plugin.Dir{
-			{Path: filepath.Join(d, "mine"), Source: "test"},
-			{Path: filepath.Join(d, "own"), Source: "test", IsBundled: true},
+		SearchDirs: []plugin.SearchDir{
+			{Path: filepath.Join(d, "mine"), OriginLabel: "test"},
+			{Path: filepath.Join(d, "own"), OriginLabel: "test", IsBundled: true},
 		},
 		PersonLockFile: filepath.Join(d, "state", lock.FileName),
 		InstallDir:     filepath.Join(d, "mine"),
 		SocketBaseDir:  filepath.Join(d, "run"),
-		Version:        "9.9.9",
+		FleetVersion:   "9.9.9",
 		Timeouts:       plugin.Timeouts{Start: 30 * time.Second, Describe: 30 * time.Second},
 	}
 }
@@ -122,7 +122,7 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 	}
 
 	sum := sha(b)
-	if err := lock.Write(c.PersonLockFile, lock.Lock{Plugins: []lock.Entry{{File: file, SHA256: sum, Description: sdk.Description{
+	if err := lock.Write(c.PersonLockFile, lock.Lock{Plugins: []lock.Entry{{FileName: file, SHA256: sum, Description: sdk.Description{
 		Schema: sdk.SchemaDescription, Kind: sdk.KindProbe, Name: "bad-" + way, Version: "6.6.6", Protocols: []string{"fleet.probe.v1"},
 	}}}}); err != nil {
 		t.Fatal(err)

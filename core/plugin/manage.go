@@ -27,15 +27,15 @@ const SchemaPlugins = "fleet.plugins/v1"
 
 // ListDoc is the document fleet.plugins/v1, which `fleet plugin ls --json` prints.
 type ListDoc struct {
-	Schema  string      `json:"schema"`
-	Plugins []PluginDoc `json:"plugins"`
-	Paths   []PathDoc   `json:"paths"` // every path that was searched, in order
+	Schema        string      `json:"schema"`
+	Plugins       []PluginDoc `json:"plugins"`
+	SearchedPaths []PathDoc   `json:"paths"` // every path that was searched, in order
 }
 
 // PluginDoc describes a file with a plugin's name (fleet-KIND-NAME). State says whether fleet
 // accepts it.
 type PluginDoc struct {
-	File       string `json:"file"` // base name
+	FileName   string `json:"file"` // base name
 	Kind       string `json:"kind"`
 	Name       string `json:"name"`
 	Path       string `json:"path"`
@@ -62,40 +62,40 @@ type PathDoc struct {
 // be read, List returns an error together with the document.
 func (c *Catalog) List() (ListDoc, error) {
 	found, tried, err := c.Discover()
-	doc := ListDoc{Schema: SchemaPlugins, Plugins: []PluginDoc{}, Paths: []PathDoc{}}
+	doc := ListDoc{Schema: SchemaPlugins, Plugins: []PluginDoc{}, SearchedPaths: []PathDoc{}}
 	for _, f := range found {
 		doc.Plugins = append(doc.Plugins, f.doc())
 	}
 	for _, t := range tried {
-		doc.Paths = append(doc.Paths, PathDoc(t))
+		doc.SearchedPaths = append(doc.SearchedPaths, PathDoc(t))
 	}
 	return doc, err
 }
 
-func (f Found) doc() PluginDoc {
+func (f Candidate) doc() PluginDoc {
 	doc := PluginDoc{
-		File: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
-		State: f.State, Why: f.Why, FirstParty: f.IsBundled, Locked: f.Entry.File != "",
-		SHA256: f.Entry.SHA256, Version: f.Entry.Description.Version, Summary: f.Entry.Description.Summary,
+		FileName: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
+		State: f.State, Why: f.StateReason, FirstParty: f.IsBundled, Locked: f.LockEntry.FileName != "",
+		SHA256: f.LockEntry.SHA256, Version: f.LockEntry.Description.Version, Summary: f.LockEntry.Description.Summary,
 	}
 	if doc.Locked && !f.IsBundled && f.Kind != sdk.KindTransport {
-		doc.Platforms = platforms(f.Entry)
+		doc.Platforms = buildPlatforms(f.LockEntry)
 	}
 	return doc
 }
 
-// Lookup finds a plugin by its file name (fleet-probe-host), by KIND-NAME (probe-host) or by
+// LookupByAnyName finds a plugin by its file name (fleet-probe-host), by KIND-NAME (probe-host) or by
 // NAME (host). It returns an error if several plugins match.
-func (c *Catalog) Lookup(what string) (Found, error) {
+func (c *Catalog) LookupByAnyName(what string) (Candidate, error) {
 	found, _, err := c.Discover()
 	if err != nil {
-		return Found{}, err
+		return Candidate{}, err
 	}
 
-	var hits []Found
+	var hits []Candidate
 	for _, f := range found {
 		if f.State != StateShadowed && matchesName(filepath.Base(f.Path), what) {
-			if i := slices.IndexFunc(hits, func(h Found) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
+			if i := slices.IndexFunc(hits, func(h Candidate) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
 				hits = append(hits, f)
 			} else if f.State == StateTaken {
 				hits[i] = f
@@ -105,13 +105,13 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 
 	switch len(hits) {
 	case 0:
-		return Found{}, fault.New(fault.NotFound, CodeMissing, "cannot find a plugin named %q", what).
+		return Candidate{}, fault.New(fault.NotFound, CodeMissing, "cannot find a plugin named %q", what).
 			WithHint("fleet plugin ls shows the paths that fleet searches")
 	case 1:
 		return hits[0], nil
 	}
 
-	return Found{}, ambiguousError(what, len(hits), filepath.Base(hits[0].Path))
+	return Candidate{}, ambiguousError(what, len(hits), filepath.Base(hits[0].Path))
 }
 
 // matchesName reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
@@ -124,50 +124,50 @@ func ambiguousError(word string, plugins int, example string) error {
 	return fault.Usagef("%q matches %d plugins; use the file name, such as %s", word, plugins, example)
 }
 
-// Describe runs `NAME describe` on a private copy of the plugin, and returns the description and the copy's
+// DescribeAndHash runs `NAME describe` on a private copy of the plugin, and returns the description and the copy's
 // SHA-256 hash.
-func (c *Catalog) Describe(ctx context.Context, path string) (sdk.Description, string, error) {
-	return c.describe(ctx, path, path)
+func (c *Catalog) DescribeAndHash(ctx context.Context, path string) (sdk.Description, string, error) {
+	return c.describeAndHash(ctx, path, path)
 }
 
-// describe does the same as Describe, but its errors name the file `shown` instead of `path`.
+// describeAndHash does the same as DescribeAndHash, but its errors name the file `shown` instead of `path`.
 // Install calls it with the path of a temporary copy, which would mean nothing to the person.
-func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Description, string, error) {
+func (c *Catalog) describeAndHash(ctx context.Context, path, shown string) (sdk.Description, string, error) {
 	file := filepath.Base(path)
 	if _, _, ok := sdk.ParseFileName(file); !ok {
 		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
 	}
 
-	if err := checkRunnable(path); err != nil {
+	if err := checkSafeToRun(path); err != nil {
 		return sdk.Description{}, "", c.pluginError(CodeNotTaken, shown, "", "is not allowed to run: %s", err).
 			WithHint(ownershipHint)
 	}
 
-	dir, err := c.newRunDir()
+	dir, err := c.newLockedRunDir()
 	if err != nil {
 		return sdk.Description{}, "", err
 	}
 	defer dir.remove()
 
-	img, err := newImage(path, dir.path)
+	img, err := newExecCopy(path, dir.path)
 	if err != nil {
 		return sdk.Description{}, "", c.pluginError(CodeNotStarted, shown, "", "cannot be read: %s", err)
 	}
 	defer img.close()
 
-	d, err := c.describeImage(ctx, shown, img)
+	d, err := c.runDescribeCommand(ctx, shown, img)
 	return d, img.sha256, err
 }
 
-func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (sdk.Description, error) {
+func (c *Catalog) runDescribeCommand(ctx context.Context, path string, img *execCopy) (sdk.Description, error) {
 	file := filepath.Base(path)
 	allowed := c.Timeouts.withDefaults().Describe
 	ctx, cancel := context.WithTimeout(ctx, allowed)
 	defer cancel()
 
-	cmd := exec.Command(img.path)
+	cmd := exec.Command(img.execPath)
 	cmd.Args = []string{file, "describe"}
-	cmd.Dir, cmd.Env = "/", pluginEnv()
+	cmd.Dir, cmd.Env = "/", allowlistedEnv()
 
 	p, err := newProcess(file, cmd)
 	if err != nil {
@@ -179,9 +179,9 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 			WithHint("check that the file was built for this system")
 	}
 
-	words := &tailBuffer{max: 8 << 10}
+	words := &tailBuffer{maxBytes: 8 << 10}
 	drained := make(chan struct{})
-	go func() { // this goroutine ends when process.wait closes the pipe, after the plugin has exited
+	go func() { // this goroutine ends when process.reapAndKillGroup closes the pipe, after the plugin has exited
 		defer close(drained)
 		_, _ = io.Copy(words, p.Stderr())
 	}()
@@ -198,7 +198,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		text = <-out
 	case text = <-out:
 		if len(text) <= sdk.MaxDescription {
-			p.await(ctx)
+			p.waitExitOrCancel(ctx)
 		}
 	case <-ctx.Done():
 	}
@@ -213,7 +213,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		return sdk.Description{}, c.pluginError(CodeSlow, path, "", "did not print its description within %s", allowed).
 			WithHint("check that the file is a fleet plugin")
 	case p.waitErr != nil && len(text) <= sdk.MaxDescription:
-		return sdk.Description{}, c.pluginError(CodeCrashed, path, "", "did not print its description (%s); %s", p.describeExit(), stderrTail(words.String())).
+		return sdk.Description{}, c.pluginError(CodeCrashed, path, "", "did not print its description (%s); %s", p.describeExit(), describeLastStderr(words.String())).
 			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
 
@@ -229,8 +229,8 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	return d, nil
 }
 
-// await waits for the process to exit.
-func (p *process) await(ctx context.Context) {
+// waitExitOrCancel waits for the process to exit.
+func (p *childProcess) waitExitOrCancel(ctx context.Context) {
 	select {
 	case <-p.exited:
 	case <-ctx.Done():
@@ -254,11 +254,11 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	if err != nil {
 		return PluginDoc{}, err
 	}
-	if slices.ContainsFunc(found, func(f Found) bool { return f.IsBundled && filepath.Base(f.Path) == file }) {
+	if slices.ContainsFunc(found, func(f Candidate) bool { return f.IsBundled && filepath.Base(f.Path) == file }) {
 		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", file)
 	}
 
-	if err := c.makeDir(c.InstallDir); err != nil {
+	if err := c.makeInstallDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(c.PersonLockFile), 0o700); err != nil {
@@ -283,20 +283,20 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)
 	}
 
-	d, sum, err := c.describe(ctx, tmp, path)
+	d, sum, err := c.describeAndHash(ctx, tmp, path)
 	if err != nil {
 		return PluginDoc{}, err
 	}
 
-	if code, why, hint := c.checkProtocol(d); code != "" {
+	if code, why, hint := c.protocolMismatch(d); code != "" {
 		return PluginDoc{}, c.pluginError(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
 
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
 	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
-	entry := lock.Entry{File: file, SHA256: sum, Description: d, Builds: map[string]string{}}
+	entry := lock.Entry{FileName: file, SHA256: sum, Description: d, OtherBuildsSHA256: map[string]string{}}
 	for platform, b := range others {
-		entry.Builds[platform] = hashOf(b.program)
+		entry.OtherBuildsSHA256[platform] = sha256Hex(b.program)
 	}
 
 	if err := c.updateLockFile(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
@@ -304,7 +304,7 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	}
 
 	dst := filepath.Join(c.InstallDir, file)
-	if err := replaceBuilds(dst, others); err != nil {
+	if err := replaceForeignBuilds(dst, others); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
 	}
 
@@ -312,10 +312,10 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
 	}
 
-	return Found{Kind: d.Kind, Name: d.Name, Path: dst, State: StateTaken, Entry: entry}.doc(), nil
+	return Candidate{Kind: d.Kind, Name: d.Name, Path: dst, State: StateTaken, LockEntry: entry}.doc(), nil
 }
 
-func readBounded(path string) ([]byte, error) {
+func readPluginFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
 	if err != nil {
 		return nil, err
@@ -326,16 +326,16 @@ func readBounded(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
-		return nil, fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPlugin)
+	if !st.Mode().IsRegular() || st.Size() > maxPluginSize {
+		return nil, fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPluginSize)
 	}
 
-	return io.ReadAll(io.LimitReader(f, maxPlugin))
+	return io.ReadAll(io.LimitReader(f, maxPluginSize))
 }
 
-// Remove deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
-// same names as Lookup.
-func (c *Catalog) Remove(what string) error {
+// Uninstall deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
+// same names as LookupByAnyName.
+func (c *Catalog) Uninstall(what string) error {
 	l, err := c.readPersonLock()
 	if err != nil {
 		return err
@@ -343,7 +343,7 @@ func (c *Catalog) Remove(what string) error {
 
 	var files []string
 	for _, e := range l.Plugins {
-		files = append(files, e.File)
+		files = append(files, e.FileName)
 	}
 
 	entries, _ := os.ReadDir(c.InstallDir) // ignore errors: the lock may list the plugin even if the directory is gone
@@ -360,7 +360,7 @@ func (c *Catalog) Remove(what string) error {
 	}
 
 	if len(files) == 0 || c.InstallDir == "" {
-		if f, err := c.Lookup(what); err == nil && !f.IsBundled && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
+		if f, err := c.LookupByAnyName(what); err == nil && !f.IsBundled && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
 			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
 		}
 		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
@@ -369,7 +369,7 @@ func (c *Catalog) Remove(what string) error {
 
 	file := files[0]
 	path := filepath.Join(c.InstallDir, file)
-	if err := errors.Join(durable.Remove(path), replaceBuilds(path, nil)); err != nil {
+	if err := errors.Join(durable.Remove(path), replaceForeignBuilds(path, nil)); err != nil {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
 

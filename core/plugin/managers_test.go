@@ -9,21 +9,21 @@ import (
 
 func TestOnlyMacAdministratorsCountAsRoot(t *testing.T) { // R40
 	const staff = 20
-	if !isAdminGroup("darwin", macAdmin) || !isAdminGroup("darwin", macWheel) {
+	if !isMacAdminGroup("darwin", macAdmin) || !isMacAdminGroup("darwin", macWheel) {
 		t.Error("a directory of Homebrew is refused")
 	}
-	if isAdminGroup("darwin", staff) || isAdminGroup("linux", macAdmin) || isAdminGroup("linux", macWheel) {
+	if isMacAdminGroup("darwin", staff) || isMacAdminGroup("linux", macAdmin) || isMacAdminGroup("linux", macWheel) {
 		t.Error("another group counts as root")
 	}
 }
 
 func TestServiceManagersKeepsReasonOfRefusal(t *testing.T) {
-	found := []Found{
-		{Kind: sdk.KindService, Name: "launchd", State: StateRefused, Why: "other accounts can write to /opt/lib"},
-		{Kind: sdk.KindTransport, Name: "proxyjump", State: StateRefused, Why: "other accounts can write to /opt/lib"},
+	found := []Candidate{
+		{Kind: sdk.KindService, Name: "launchd", State: StateRefused, StateReason: "other accounts can write to /opt/lib"},
+		{Kind: sdk.KindTransport, Name: "proxyjump", State: StateRefused, StateReason: "other accounts can write to /opt/lib"},
 	}
-	got := ServiceManagers(found, "darwin", "arm64")
-	if len(got.Names) != 0 || !slices.Equal(got.Refused, []string{"launchd: other accounts can write to /opt/lib"}) {
+	got := ListServiceManagers(found, "darwin", "arm64")
+	if len(got.UsableNames) != 0 || !slices.Equal(got.RefusedWithReasons, []string{"launchd: other accounts can write to /opt/lib"}) {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -23,11 +23,11 @@ const idleTimeout = 10 * time.Second
 type Pool struct {
 	Catalog *Catalog
 
-	mu          sync.Mutex
-	closed      bool
-	accepting   map[poolKey]*worker // the processes that accept new users
-	running     map[*worker]bool
-	unshareable map[poolKey]bool // the transports that cannot be shared
+	mu                    sync.Mutex
+	closed                bool
+	acceptingWorkers      map[poolKey]*worker // the processes that accept new users
+	runningWorkers        map[*worker]bool
+	unshareableTransports map[poolKey]bool // the transports that cannot be shared
 }
 
 type poolKey struct{ path, sha256 string }
@@ -37,15 +37,15 @@ type worker struct {
 	pool *Pool
 	key  poolKey
 
-	// The user that starts the process sets these fields before it closes `ready`.
-	ready    chan struct{}
-	process  *Process
-	service  sdk.ServiceManager
-	hosts    *transportHosts // nil unless the plugin is a shared transport
-	startErr error           // why the process did not start, unless its user gave up
+	// The user that starts the process sets these fields before it closes startDone.
+	startDone            chan struct{}
+	process              *Process
+	serviceManager       sdk.ServiceManager
+	sharedTransportHosts *transportHostRouter // nil unless the plugin is a shared transport
+	startErr             error                // why the process did not start, unless its user gave up
 
 	// Pool.mu guards these fields.
-	users     int
+	refCount  int
 	idleTimer *time.Timer
 }
 
@@ -62,17 +62,17 @@ func (s *SharedService) Description() sdk.Description { return s.worker.process.
 // Close gives the plugin back to its pool.
 func (s *SharedService) Close() error { return s.release() }
 
-// Service returns the service manager plugin with this name, such as systemd.
-func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error) {
-	f, err := p.Catalog.Find(sdk.KindService, name)
+// AcquireServiceManager returns the service manager plugin with this name, such as systemd.
+func (p *Pool) AcquireServiceManager(ctx context.Context, name string) (*SharedService, error) {
+	f, err := p.Catalog.FindRunnable(sdk.KindService, name)
 	if err != nil {
 		return nil, err
 	}
 
-	w, err := p.acquire(ctx, f, func(w *worker) error {
-		s, err := p.Catalog.launchService(ctx, f)
+	w, err := p.acquireWorker(ctx, f, func(w *worker) error {
+		s, err := p.Catalog.launchServiceManager(ctx, f)
 		if err == nil {
-			w.process, w.service = s.Process, s.ServiceManager
+			w.process, w.serviceManager = s.Process, s.ServiceManager
 		}
 		return err
 	})
@@ -80,13 +80,13 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 		return nil, err
 	}
 
-	return &SharedService{w.service, w, sync.OnceValue(w.release)}, nil
+	return &SharedService{w.serviceManager, w, sync.OnceValue(w.release)}, nil
 }
 
-// acquire returns a running process and counts the caller as its user. If there is none, it calls start().
-func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) (*worker, error) {
+// acquireWorker returns a running process and counts the caller as its user. If there is none, it calls start().
+func (p *Pool) acquireWorker(ctx context.Context, f Candidate, start func(*worker) error) (*worker, error) {
 	for {
-		w, isNew, err := p.addUser(poolKey{f.Path, f.Entry.SHA256})
+		w, isNew, err := p.retainOrAddWorker(poolKey{f.Path, f.LockEntry.SHA256})
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +95,7 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) 
 		}
 
 		select {
-		case <-w.ready:
+		case <-w.startDone:
 		case <-ctx.Done():
 			return nil, errors.Join(ctx.Err(), w.release())
 		}
@@ -104,7 +104,7 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) 
 			return w, nil
 		}
 
-		w.retire()
+		w.stopAcceptingUsers()
 		_ = w.release() // the process is of no use, so its end does not matter to the caller
 		if w.startErr != nil {
 			return nil, w.startErr
@@ -112,7 +112,7 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) 
 	}
 }
 
-func (p *Pool) addUser(key poolKey) (w *worker, isNew bool, err error) {
+func (p *Pool) retainOrAddWorker(key poolKey) (w *worker, isNew bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -120,20 +120,20 @@ func (p *Pool) addUser(key poolKey) (w *worker, isNew bool, err error) {
 		return nil, false, errors.New("cannot start a plugin: fleet is exiting")
 	}
 
-	if w := p.accepting[key]; w != nil {
-		w.users++
+	if w := p.acceptingWorkers[key]; w != nil {
+		w.refCount++
 		return w, false, nil
 	}
 
-	if p.accepting == nil {
-		p.accepting, p.running = map[poolKey]*worker{}, map[*worker]bool{}
-		p.unshareable = map[poolKey]bool{}
+	if p.acceptingWorkers == nil {
+		p.acceptingWorkers, p.runningWorkers = map[poolKey]*worker{}, map[*worker]bool{}
+		p.unshareableTransports = map[poolKey]bool{}
 	}
 
-	w = &worker{pool: p, key: key, ready: make(chan struct{}), users: 1}
-	p.running[w] = true
-	if !p.unshareable[key] {
-		p.accepting[key] = w
+	w = &worker{pool: p, key: key, startDone: make(chan struct{}), refCount: 1}
+	p.runningWorkers[w] = true
+	if !p.unshareableTransports[key] {
+		p.acceptingWorkers[key] = w
 	}
 
 	return w, true, nil
@@ -142,23 +142,23 @@ func (p *Pool) addUser(key poolKey) (w *worker, isNew bool, err error) {
 func (p *Pool) isAccepting(w *worker) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.accepting[w.key] == w
+	return p.acceptingWorkers[w.key] == w
 }
 
 // isHealthy reports whether a started process can serve another user. A service manager that has missed a deadline may be
-// frozen. A transport misses deadlines whenever a host is down, so closeConnection tests it instead.
+// frozen. A transport misses deadlines whenever a host is down, so hangUpConnection tests it instead.
 func (w *worker) isHealthy() bool {
-	if w.process == nil || w.process.proc.describeExit() != "" {
+	if w.process == nil || w.process.child.describeExit() != "" {
 		return false
 	}
-	return w.service == nil || !w.process.missedDeadline.Load()
+	return w.serviceManager == nil || !w.process.callTimedOut.Load()
 }
 
-// w.start starts the process. If that fails, it releases the worker.
+// start starts the process. If that fails, it releases the worker.
 func (w *worker) start(ctx context.Context, start func(*worker) error) error {
 	err := start(w)
 	if err == nil {
-		close(w.ready)
+		close(w.startDone)
 		return nil
 	}
 
@@ -166,19 +166,19 @@ func (w *worker) start(ctx context.Context, start func(*worker) error) error {
 		w.startErr = err
 	}
 
-	w.retire()
-	close(w.ready)
+	w.stopAcceptingUsers()
+	close(w.startDone)
 	_ = w.release() // err says more
 	return err
 }
 
-// retire keeps new users from the process.
-func (w *worker) retire() {
+// stopAcceptingUsers keeps new users from the process.
+func (w *worker) stopAcceptingUsers() {
 	p := w.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.accepting[w.key] == w {
-		delete(p.accepting, w.key)
+	if p.acceptingWorkers[w.key] == w {
+		delete(p.acceptingWorkers, w.key)
 	}
 }
 
@@ -186,8 +186,8 @@ func (w *worker) retire() {
 func (w *worker) release() error {
 	p := w.pool
 	p.mu.Lock()
-	w.users--
-	unused, retired := w.users == 0, p.accepting[w.key] != w
+	w.refCount--
+	unused, retired := w.refCount == 0, p.acceptingWorkers[w.key] != w
 	if unused && !retired {
 		if w.idleTimer != nil {
 			w.idleTimer.Stop()
@@ -206,9 +206,9 @@ func (w *worker) release() error {
 func (w *worker) stopIfUnused() {
 	p := w.pool
 	p.mu.Lock()
-	unused := w.users == 0 && p.accepting[w.key] == w
+	unused := w.refCount == 0 && p.acceptingWorkers[w.key] == w
 	if unused {
-		delete(p.accepting, w.key)
+		delete(p.acceptingWorkers, w.key)
 	}
 	p.mu.Unlock()
 
@@ -220,15 +220,15 @@ func (w *worker) stopIfUnused() {
 	}
 }
 
-// w.stop waits for the start, which has a deadline, and then stops the process.
+// stop waits for the start, which has a deadline, and then stops the process.
 func (w *worker) stop() (err error) {
-	<-w.ready
+	<-w.startDone
 	if w.process != nil {
 		err = w.process.Close()
 	}
 	w.pool.mu.Lock()
 	defer w.pool.mu.Unlock()
-	delete(w.pool.running, w)
+	delete(w.pool.runningWorkers, w)
 	return err
 }
 
@@ -236,8 +236,8 @@ func (w *worker) stop() (err error) {
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	p.closed = true
-	clear(p.accepting)
-	all := slices.Collect(maps.Keys(p.running))
+	clear(p.acceptingWorkers)
+	all := slices.Collect(maps.Keys(p.runningWorkers))
 	p.mu.Unlock()
 
 	errs := make([]error, len(all))

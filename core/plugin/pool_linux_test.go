@@ -34,7 +34,7 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 	var users sync.WaitGroup
 	for range 8 {
 		users.Go(func() {
-			s, err := pool.Service(timeoutContext(t, time.Minute), "plain")
+			s, err := pool.AcquireServiceManager(timeoutContext(t, time.Minute), "plain")
 			if err != nil {
 				t.Error(err)
 				return
@@ -51,7 +51,7 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 
 func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
 	pool, d := ownPool(t)
-	first, err := pool.Service(timeoutContext(t, time.Minute), "plain")
+	first, err := pool.AcquireServiceManager(timeoutContext(t, time.Minute), "plain")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
 	if _, err := first.Detect(timeoutContext(t, 0), here(t)); err == nil {
 		t.Fatal("a call without time has succeeded")
 	}
-	if _, err := pool.Service(timeoutContext(t, time.Minute), "plain"); err != nil {
+	if _, err := pool.AcquireServiceManager(timeoutContext(t, time.Minute), "plain"); err != nil {
 		t.Fatal(err)
 	}
 	if running := launches(t, d); len(running) != 2 {
@@ -87,7 +87,7 @@ type program struct {
 func dialProgram(t *testing.T, pool *plugin.Pool) program {
 	t.Helper()
 	ctx, th := timeoutContext(t, time.Minute), listener{received: make(chan string, 8)}
-	transport, err := pool.Transport(ctx, "proxycommand", th)
+	transport, err := pool.AcquireTransport(ctx, "proxycommand", th)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 func TestTransportThatCannotShareGetsProcessForEachConnection(t *testing.T) {
 	pool, d := ownPool(t)
 	for want := 1; want <= 3; want++ {
-		transport, err := pool.Transport(timeoutContext(t, time.Minute), "direct", sdk.NoTransportHost{})
+		transport, err := pool.AcquireTransport(timeoutContext(t, time.Minute), "direct", sdk.NoTransportHost{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,22 +19,22 @@ func TestCopiesAndSocketsRequirePrivateDirectory(t *testing.T) { // R40
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
 		}
-		c := &Catalog{CacheDir: dir, SocketBaseDir: dir}
-		if _, err := c.socketBaseDir(); (err == nil) != want || c.canCache() != want {
-			t.Errorf("mode %o: got error %v, keeps copies %t; want usable %t", mode, err, c.canCache(), want)
+		c := &Catalog{VerifiedCopyDir: dir, SocketBaseDir: dir}
+		if _, err := c.ensureSocketBaseDir(); (err == nil) != want || c.ensurePrivateCacheDir() != want {
+			t.Errorf("mode %o: got error %v, keeps copies %t; want usable %t", mode, err, c.ensurePrivateCacheDir(), want)
 		}
 	}
 }
 
 func TestKeptCopyIsHashedAgain(t *testing.T) { // R40
 	for content, want := range map[string]bool{"locked": true, "replaced after the first hash": false} {
-		f := Found{Path: filepath.Join(t.TempDir(), "plugin")}
-		f.Entry.SHA256 = fmt.Sprintf("%x", sha256.Sum256([]byte("locked")))
+		f := Candidate{Path: filepath.Join(t.TempDir(), "plugin")}
+		f.LockEntry.SHA256 = fmt.Sprintf("%x", sha256.Sum256([]byte("locked")))
 		if err := os.WriteFile(f.Path, []byte(content), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		c := &Catalog{CacheDir: t.TempDir()}
-		if img, err := c.cachedImage(f); (img != nil) != want {
+		c := &Catalog{VerifiedCopyDir: t.TempDir()}
+		if img, err := c.ensureCachedCopy(f); (img != nil) != want {
 			t.Errorf("%s: got image %v, error %v", content, img, err)
 		}
 	}

@@ -12,16 +12,16 @@ const (
 	macAdmin = 80
 )
 
-// isAdminGroup reports whether all members of a group can become root. That is known only on macOS, where Homebrew
+// isMacAdminGroup reports whether all members of a group can become root. That is known only on macOS, where Homebrew
 // makes its directories writable for the group admin.
-func isAdminGroup(goos string, gid uint32) bool {
+func isMacAdminGroup(goos string, gid uint32) bool {
 	return goos == "darwin" && (gid == macWheel || gid == macAdmin)
 }
 
-// isPrivateGroup reports whether the account is the only member of a group. Many systems give each account its own
+// isUserPrivateGroup reports whether the account is the only member of a group. Many systems give each account its own
 // group and the umask 002, which makes files group-writable without exposing them to other accounts. Groups that
 // are missing from /etc/group, such as LDAP groups, are never considered private.
-func isPrivateGroup(gid uint32) bool {
+func isUserPrivateGroup(gid uint32) bool {
 	passwd, err := os.ReadFile("/etc/passwd")
 	if err != nil {
 		return false
@@ -30,12 +30,12 @@ func isPrivateGroup(gid uint32) bool {
 	if err != nil {
 		return false
 	}
-	return isOnlyMember(string(passwd), string(group), uint32(os.Geteuid()), gid)
+	return isOnlyGroupMember(string(passwd), string(group), uint32(os.Geteuid()), gid)
 }
 
-// isOnlyMember reports whether the account uid is the only member of the group gid. `passwd` and `group` are the
+// isOnlyGroupMember reports whether the account uid is the only member of the group gid. `passwd` and `group` are the
 // contents of /etc/passwd and /etc/group.
-func isOnlyMember(passwd, group string, uid, gid uint32) bool {
+func isOnlyGroupMember(passwd, group string, uid, gid uint32) bool {
 	want := strconv.FormatUint(uint64(gid), 10)
 	me := ""
 	for line := range strings.Lines(passwd) {

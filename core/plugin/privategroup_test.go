@@ -18,7 +18,7 @@ func TestGroupWithOtherMembersIsNotPrivate(t *testing.T) { // R40
 		{1004, 1004, false, "not in /etc/group"},
 		{1000, 4242, false, "unknown"},
 	} {
-		if got := isOnlyMember(passwd, group, v.uid, v.gid); got != v.want {
+		if got := isOnlyGroupMember(passwd, group, v.uid, v.gid); got != v.want {
 			t.Errorf("%s: onlyMember: got %v, want %v", v.why, got, v.want)
 		}
 	}

@@ -29,19 +29,19 @@ func (c *Catalog) pluginError(code, file, version, format string, args ...any) *
 		version = "version " + version
 	}
 	what := fmt.Sprintf(format, args...)
-	return fault.New(fault.Failure, code, "plugin %s (%s, fleet %s) %s", file, version, c.version(), what)
+	return fault.New(fault.Failure, code, "plugin %s (%s, fleet %s) %s", file, version, c.fleetVersion(), what)
 }
 
-func (c *Catalog) version() string {
-	if c.Version == "" {
+func (c *Catalog) fleetVersion() string {
+	if c.FleetVersion == "" {
 		return "unknown"
 	}
-	return c.Version
+	return c.FleetVersion
 }
 
-// stderrTail quotes the most important line of a plugin's standard error, for an error
+// describeLastStderr quotes the most important line of a plugin's standard error, for an error
 // message.
-func stderrTail(stderr string) string {
+func describeLastStderr(stderr string) string {
 	lines := strings.FieldsFunc(stderr, func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
 		return "it printed no error"

@@ -4,9 +4,9 @@ package plugin
 
 import "syscall"
 
-// dieWithParent does nothing, because only Linux has a parent death signal. On other systems, a
+// setParentDeathSignal does nothing, because only Linux has a parent death signal. On other systems, a
 // plugin only notices that its host has exited when the pipe on standard input closes.
-func dieWithParent(*syscall.SysProcAttr) {}
+func setParentDeathSignal(*syscall.SysProcAttr) {}
 
-// awaitExit returns false, because this system cannot wait without reaping.
-func awaitExit(int) bool { return false }
+// waitWithoutReaping returns false, because this system cannot wait without reaping.
+func waitWithoutReaping(int) bool { return false }

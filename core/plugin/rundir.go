@@ -29,12 +29,12 @@ type runDir struct {
 
 const runLockName = "host"
 
-// newRunDir creates a directory for the sockets of one plugin. It also removes the
+// newLockedRunDir creates a directory for the sockets of one plugin. It also removes the
 // directories that dead host processes have left behind.
-func (c *Catalog) newRunDir() (*runDir, error) {
-	path, err := c.makeRunDir()
+func (c *Catalog) newLockedRunDir() (*runDir, error) {
+	path, err := c.sweepAndMakeRunDir()
 	if errors.Is(err, fs.ErrNotExist) { // another process has just removed the empty base directory
-		path, err = c.makeRunDir()
+		path, err = c.sweepAndMakeRunDir()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
@@ -60,8 +60,8 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 	return &runDir{path: path, lockFile: f}, nil
 }
 
-func (c *Catalog) makeRunDir() (string, error) {
-	base, err := c.socketBaseDir()
+func (c *Catalog) sweepAndMakeRunDir() (string, error) {
+	base, err := c.ensureSocketBaseDir()
 	if errors.Is(err, errOtherOwner) {
 		// Another account created the base directory first. Fall back to a run directory directly in /tmp,
 		// which remove() cleans up as usual.
@@ -70,7 +70,7 @@ func (c *Catalog) makeRunDir() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	sweepRunDirs(base)
+	removeOrphanedRunDirs(base)
 	return os.MkdirTemp(base, sdk.RunDirPrefix)
 }
 
@@ -78,21 +78,21 @@ func (d *runDir) remove() error {
 	return errors.Join(rmtree.Remove(d.path), d.lockFile.Close())
 }
 
-// FitsSocketBase reports whether a path is short enough for Catalog.SocketBaseDir.
-func FitsSocketBase(dir string) bool { return dir != "" && len(dir) <= maxSocketBaseLen }
+// FitsSocketPathLimit reports whether a path is short enough for Catalog.SocketBaseDir.
+func FitsSocketPathLimit(dir string) bool { return dir != "" && len(dir) <= maxSocketBaseLen }
 
-// socketBaseDir returns a private base directory with a short path, and creates it if
+// ensureSocketBaseDir returns a private base directory with a short path, and creates it if
 // necessary.
-func (c *Catalog) socketBaseDir() (string, error) {
+func (c *Catalog) ensureSocketBaseDir() (string, error) {
 	base := c.SocketBaseDir
-	if !FitsSocketBase(base) {
+	if !FitsSocketPathLimit(base) {
 		base = filepath.Join("/tmp", "fleet-"+strconv.Itoa(os.Geteuid()))
 	}
 
 	if err := os.Mkdir(base, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	if err := checkOwnDir(base); err != nil {
+	if err := checkOwnedBySelf(base); err != nil {
 		return "", err
 	}
 
@@ -110,9 +110,9 @@ func (c *Catalog) socketBaseDir() (string, error) {
 // errOtherOwner means that a directory belongs to another account.
 var errOtherOwner = errors.New("belongs to another account")
 
-// checkOwnDir returns an error if the directory does not belong to this account. Unlike
-// checkPathOwnership, it does not accept root as the owner.
-func checkOwnDir(dir string) error {
+// checkOwnedBySelf returns an error if the directory does not belong to this account. Unlike
+// checkPathTamperProof, it does not accept root as the owner.
+func checkOwnedBySelf(dir string) error {
 	st, err := os.Lstat(dir)
 	if err != nil {
 		return err
@@ -123,12 +123,12 @@ func checkOwnDir(dir string) error {
 	return nil
 }
 
-// sweepRunDirs removes the run directories whose host process has died. It skips directories that have no lock
+// removeOrphanedRunDirs removes the run directories whose host process has died. It skips directories that have no lock
 // file, because they are still being created.
-func sweepRunDirs(base string) {
+func removeOrphanedRunDirs(base string) {
 	entries, err := os.ReadDir(base)
 	if err != nil {
-		return // ignore the error: if base cannot be used, makeRunDir returns an error too
+		return // ignore the error: if base cannot be used, sweepAndMakeRunDir returns an error too
 	}
 
 	for _, e := range entries {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestSweepKeepsNewDirectories calls newRunDir concurrently. newRunDir also removes the
+// TestSweepKeepsNewDirectories calls newLockedRunDir concurrently. newLockedRunDir also removes the
 // directories of dead host processes, but must keep one that another goroutine just created.
 func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 	base, err := os.MkdirTemp("/tmp", "fpr")
@@ -21,7 +21,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 	for range 8 {
 		wg.Go(func() {
 			for range 200 {
-				d, err := c.newRunDir()
+				d, err := c.newLockedRunDir()
 				if err != nil {
 					t.Error(err)
 					return
@@ -53,7 +53,7 @@ func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 		}
 	}
 
-	d, err := (&Catalog{SocketBaseDir: base}).newRunDir()
+	d, err := (&Catalog{SocketBaseDir: base}).newLockedRunDir()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func TestStderrIsLoggedApartAndLimited(t *testing.T) {
 	c, _ := home(t)
 	withBad(t, c, "call-chatty")
 	lines, log := make(lineChannel, 20_000), &programs.Output{}
-	c.Stderr, c.Log = lines, hclog.New(&hclog.LoggerOptions{Output: log, Level: hclog.Debug})
+	c.PluginStderr, c.Log = lines, hclog.New(&hclog.LoggerOptions{Output: log, Level: hclog.Debug})
 
 	ctx := timeoutContext(t, time.Minute)
 	p, err := c.LaunchProbe(ctx, "bad-call-chatty")
@@ -57,7 +57,7 @@ func TestStderrIsLoggedApartAndLimited(t *testing.T) {
 func TestFinalStderrReachesOnlyTheLocalLog(t *testing.T) {
 	c, _ := home(t)
 	local, agentLog := &programs.Output{}, &programs.Output{}
-	c.Stderr = local
+	c.PluginStderr = local
 	c.Log = hclog.New(&hclog.LoggerOptions{Output: agentLog, Level: hclog.Info})
 
 	_, err := probeBad(t, c, "call-exit")
@@ -76,8 +76,8 @@ func TestFinalStderrReachesOnlyTheLocalLog(t *testing.T) {
 }
 
 func TestFullStderrLogStartsOver(t *testing.T) {
-	log := plugin.StderrLog{DataDir: t.TempDir()}
-	file := filepath.Join(log.DataDir, "log", "plugins.log")
+	log := plugin.StderrLog{AgentDataDir: t.TempDir()}
+	file := filepath.Join(log.AgentDataDir, "log", "plugins.log")
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}

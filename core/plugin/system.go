@@ -16,15 +16,15 @@ const SystemDir = "/usr/lib/fleet/plugins"
 // be listed in plugins.lock, which every fleet upgrade replaces.
 const vendorsLock = "vendors.lock"
 
-// ForSystem returns a catalog that installs and removes plugins for all users. dir is usually SystemDir. The
+// SystemWideCatalog returns a catalog that installs and removes plugins for all users. dir is usually SystemDir. The
 // catalog needs no home directory, because package manager scripts may run without one.
-func ForSystem(executable, dir string) *Catalog {
-	return &Catalog{Dirs: []Dir{dirOfExecutable(executable), {Path: dir, Source: "system", IsBundled: true}},
+func SystemWideCatalog(executable, dir string) *Catalog {
+	return &Catalog{SearchDirs: []SearchDir{executableSearchDir(executable), {Path: dir, OriginLabel: "system", IsBundled: true}},
 		InstallDir: dir, PersonLockFile: filepath.Join(dir, vendorsLock), isSystemWide: true}
 }
 
-// mergeSystemLock returns the person's lock plus the entries of the vendors.lock file in dir.
-func mergeSystemLock(person lock.Lock, dir string) (lock.Lock, error) {
+// mergeVendorsLock returns the person's lock plus the entries of the vendors.lock file in dir.
+func mergeVendorsLock(person lock.Lock, dir string) (lock.Lock, error) {
 	system, err := readTrustedLock(filepath.Join(dir, vendorsLock))
 	for _, e := range system.Plugins {
 		person = person.With(e)
@@ -34,19 +34,19 @@ func mergeSystemLock(person lock.Lock, dir string) (lock.Lock, error) {
 
 // readTrustedLock reads a lock file. It fails if anyone other than this account or root can change the file.
 func readTrustedLock(path string) (lock.Lock, error) {
-	if err := checkPathOwnership(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := checkPathTamperProof(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return lock.Lock{}, err
 	}
 	return lock.Read(path)
 }
 
-// makeDir creates a directory and its parents. For a system-wide catalog, it makes them world-readable
+// makeInstallDir creates a directory and its parents. For a system-wide catalog, it makes them world-readable
 // regardless of the umask.
-func (c *Catalog) makeDir(dir string) error {
+func (c *Catalog) makeInstallDir(dir string) error {
 	if _, err := os.Stat(dir); !c.isSystemWide || !errors.Is(err, fs.ErrNotExist) {
 		return os.MkdirAll(dir, 0o700)
 	}
-	if err := c.makeDir(filepath.Dir(dir)); err != nil {
+	if err := c.makeInstallDir(filepath.Dir(dir)); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {

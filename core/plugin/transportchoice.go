@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// findTransport is like Find. For an unknown name, its error lists the usable and the refused transports.
-func (c *Catalog) findTransport(name string) (Found, error) {
-	f, err := c.Find(sdk.KindTransport, name)
+// findTransport is like FindRunnable. For an unknown name, its error lists the usable and the refused transports.
+func (c *Catalog) findTransport(name string) (Candidate, error) {
+	f, err := c.FindRunnable(sdk.KindTransport, name)
 	if err == nil || fault.Of(err).Code != CodeMissing {
 		return f, err
 	}
@@ -26,29 +26,29 @@ func (c *Catalog) findTransport(name string) (Found, error) {
 
 	for _, f := range found {
 		if f.Kind == sdk.KindTransport && !slices.Contains(usable, f.Name) {
-			refused = append(refused, f.Name+" ("+f.Why+")")
+			refused = append(refused, f.Name+" ("+f.StateReason+")")
 		}
 	}
 
 	slices.Sort(usable)
 	missing := fault.Of(err)
-	text := missing.Msg + "; available transports: " + listOrNone(usable)
+	text := missing.Msg + "; available transports: " + joinOrNone(usable)
 	if len(refused) > 0 {
-		text += "; refused transports: " + listOrNone(refused)
+		text += "; refused transports: " + joinOrNone(refused)
 	}
 
-	return Found{}, fault.New(missing.Exit, missing.Code, "%s", text).WithHint("%s", missing.Hint)
+	return Candidate{}, fault.New(missing.ExitStatus, missing.Code, "%s", text).WithHint("%s", missing.Hint)
 }
 
-func listOrNone(names []string) string {
+func joinOrNone(names []string) string {
 	if len(names) == 0 {
 		return "none"
 	}
 	return strings.Join(names, ", ")
 }
 
-// CheckOptions refuses an option that a transport does not declare, because the transport would ignore it.
-func CheckOptions(d sdk.Description, options map[string]string) error {
+// CheckTransportOptions refuses an option that a transport does not declare, because the transport would ignore it.
+func CheckTransportOptions(d sdk.Description, options map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		if _, declared := d.Options[key]; declared {
 			continue
@@ -69,9 +69,9 @@ func CheckOptions(d sdk.Description, options map[string]string) error {
 	return nil
 }
 
-// CheckConnectMethods refuses a target that needs a way to connect that a transport does not declare. The transport might
+// CheckTargetSupported refuses a target that needs a way to connect that a transport does not declare. The transport might
 // bypass the jump hosts or the ProxyCommand, and reach another machine.
-func CheckConnectMethods(d sdk.Description, t sdk.Target) error {
+func CheckTargetSupported(d sdk.Description, t sdk.Target) error {
 	lacks := func(way string) bool { return !slices.Contains(d.Ways, way) }
 	var problem string
 	switch {

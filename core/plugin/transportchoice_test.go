@@ -45,7 +45,7 @@ func TestTransportGetsOnlyDeclaredWays(t *testing.T) {
 		{[]string{sdk.WayJumps}, sdk.Target{}, false},
 		{[]string{sdk.WayJumps, sdk.WayProgram}, both, true},
 	} {
-		if err := plugin.CheckConnectMethods(sdk.Description{Name: "acme", Ways: c.ways}, c.target); (err == nil) != c.allowed {
+		if err := plugin.CheckTargetSupported(sdk.Description{Name: "acme", Ways: c.ways}, c.target); (err == nil) != c.allowed {
 			t.Errorf("%q, %+v: got %v", c.ways, c.target, err)
 		}
 	}

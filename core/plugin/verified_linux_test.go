@@ -87,12 +87,12 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 
 	later := func() *plugin.Catalog {
 		return &plugin.Catalog{
-			Dirs:           first.Dirs,
-			PersonLockFile: first.PersonLockFile,
-			SocketBaseDir:  first.SocketBaseDir,
-			Version:        first.Version,
-			Timeouts:       first.Timeouts,
-			CacheDir:       kept,
+			SearchDirs:      first.SearchDirs,
+			PersonLockFile:  first.PersonLockFile,
+			SocketBaseDir:   first.SocketBaseDir,
+			FleetVersion:    first.FleetVersion,
+			Timeouts:        first.Timeouts,
+			VerifiedCopyDir: kept,
 		}
 	}
 

@@ -15,13 +15,13 @@ func AppearsIn(text string) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(strings.FieldsFunc(text, endsToken), isToken)
+	return slices.ContainsFunc(strings.FieldsFunc(text, isTokenDelimiter), looksLikeToken)
 }
 
-func endsToken(r rune) bool { return strings.ContainsRune(" \t\r\n\"'=:,./", r) }
+func isTokenDelimiter(r rune) bool { return strings.ContainsRune(" \t\r\n\"'=:,./", r) }
 
-// isToken reports whether a word has the form of New, with a prefix such as ft_.
-func isToken(word string) bool {
+// looksLikeToken reports whether a word has the form of New, with a prefix such as ft_.
+func looksLikeToken(word string) bool {
 	const length = len("ft_") + 43
 	return len(word) == length && word[0] == 'f' && word[2] == '_'
 }

@@ -59,16 +59,16 @@ func (t Text) LogValue() slog.Value         { return slog.StringValue(redacted) 
 // Digest is the SHA-256 of a secret. Programs store and compare only digests.
 type Digest [sha256.Size]byte
 
-var errDigest = errors.New("a digest must have 64 hexadecimal digits")
+var errMalformedDigest = errors.New("a digest must have 64 hexadecimal digits")
 
 // ParseDigest parses 64 hexadecimal digits.
 func ParseDigest(s string) (Digest, error) {
 	var d Digest
 	if len(s) != hex.EncodedLen(len(d)) {
-		return d, errDigest
+		return d, errMalformedDigest
 	}
 	if _, err := hex.Decode(d[:], []byte(s)); err != nil {
-		return d, errDigest
+		return d, errMalformedDigest
 	}
 	return d, nil
 }

@@ -18,33 +18,33 @@ import (
 const (
 	// queuePollInterval is how often a waiting request polls the other requests.
 	queuePollInterval = time.Second
-	// maxAgentWait limits a request that the ssh-agent ignores while it serves others.
-	maxAgentWait = 10 * time.Minute
+	// maxSSHAgentWait limits a request that the ssh-agent ignores while it serves others.
+	maxSSHAgentWait = 10 * time.Minute
 )
 
-// AgentQueues tracks the signatures that a process has requested from its ssh-agents. The zero value is ready, and is
+// SSHAgentQueues tracks the signatures that a process has requested from its ssh-agents. The zero value is ready, and is
 // safe for concurrent use.
-type AgentQueues struct {
-	bySocket sync.Map // of *agentQueue
+type SSHAgentQueues struct {
+	bySocket sync.Map // of *sshAgentQueue
 }
 
 // forSocket returns the queue of an ssh-agent. If q is nil, that queue is not shared.
-func (q *AgentQueues) forSocket(socket string) *agentQueue {
+func (q *SSHAgentQueues) forSocket(socket string) *sshAgentQueue {
 	if q == nil {
-		return new(agentQueue)
+		return new(sshAgentQueue)
 	}
-	queue, _ := q.bySocket.LoadOrStore(socket, new(agentQueue))
-	return queue.(*agentQueue)
+	queue, _ := q.bySocket.LoadOrStore(socket, new(sshAgentQueue))
+	return queue.(*sshAgentQueue)
 }
 
-type agentQueue struct {
+type sshAgentQueue struct {
 	pendingSignatures atomic.Int32              // signatures that have no response yet
 	lastSignedAt      atomic.Pointer[time.Time] // when the last one succeeded
 	lastRefusedAt     atomic.Pointer[time.Time] // when the last one failed
 }
 
 // isBusy reports whether the ssh-agent is signing, or has had no time to serve the requests behind a refused signature.
-func (q *agentQueue) isBusy() bool {
+func (q *sshAgentQueue) isBusy() bool {
 	if q.pendingSignatures.Load() > 0 {
 		return true
 	}
@@ -52,26 +52,26 @@ func (q *agentQueue) isBusy() bool {
 	return last != nil && time.Since(*last) < queuePollInterval
 }
 
-func (q *agentQueue) markSigned() { q.lastSignedAt.Store(new(time.Now())) }
+func (q *sshAgentQueue) markSigned() { q.lastSignedAt.Store(new(time.Now())) }
 
-// agentWaiter applies time limits to one login's requests to an ssh-agent.
-type agentWaiter struct {
-	queue        *agentQueue
+// sshAgentWaiter applies time limits to one login's requests to an ssh-agent.
+type sshAgentWaiter struct {
+	queue        *sshAgentQueue
 	lastQueuedAt atomic.Pointer[time.Time] // when the login last waited behind another one
 }
 
-// runRequest runs a request that needs no touch.
-func (w *agentWaiter) runRequest(conn io.Closer, request func()) error {
-	return w.await(conn, agentTimeout, request, w.queue.isBusy)
+// runNonSigningRequest runs a request that needs no touch.
+func (w *sshAgentWaiter) runNonSigningRequest(conn io.Closer, request func()) error {
+	return w.runWithTimeout(conn, sshAgentTimeout, request, w.queue.isBusy)
 }
 
 // sign runs a request for a signature. Other open signatures do not extend its limit, or they would wait for each other.
-func (w *agentWaiter) sign(conn io.Closer, request func() error) error {
+func (w *sshAgentWaiter) sign(conn io.Closer, request func() error) error {
 	w.queue.pendingSignatures.Add(1)
 	defer w.queue.pendingSignatures.Add(-1)
 
 	var err error
-	if timeout := w.await(conn, handshakeTimeout, func() { err = request() }, func() bool { return false }); timeout != nil {
+	if timeout := w.runWithTimeout(conn, authTimeout, func() { err = request() }, func() bool { return false }); timeout != nil {
 		return timeout
 	}
 	if err == nil {
@@ -82,9 +82,9 @@ func (w *agentWaiter) sign(conn io.Closer, request func() error) error {
 	return err
 }
 
-// await restarts the limit whenever the queue advances, and does not enforce it while isHeld returns true. After a timeout
+// runWithTimeout restarts the limit whenever the queue advances, and does not enforce it while isHeld returns true. After a timeout
 // it closes conn, which must end the request.
-func (w *agentWaiter) await(conn io.Closer, limit time.Duration, request func(), isHeld func() bool) error {
+func (w *sshAgentWaiter) runWithTimeout(conn io.Closer, limit time.Duration, request func(), isHeld func() bool) error {
 	began := time.Now()
 	done := make(chan struct{})
 	go func() {
@@ -112,37 +112,39 @@ func (w *agentWaiter) await(conn io.Closer, limit time.Duration, request func(),
 		}
 
 		isLate := !held && time.Since(since) >= limit
-		if isLate || time.Since(began) >= maxAgentWait {
+		if isLate || time.Since(began) >= maxSSHAgentWait {
 			conn.Close()
 			<-done
-			return agentTimeoutError(limit)
+			return sshAgentTimeoutError(limit)
 		}
 	}
 }
 
-func agentTimeoutError(limit time.Duration) error { return fmt.Errorf("no response within %v", limit) }
+func sshAgentTimeoutError(limit time.Duration) error {
+	return fmt.Errorf("no response within %v", limit)
+}
 
-// timeLeft returns what remains of a time limit that starts again after each wait behind another login.
-func (w *agentWaiter) timeLeft(limit time.Duration) time.Duration {
+// timeLeftAfterQueuing returns what remains of a time limit that starts again after each wait behind another login.
+func (w *sshAgentWaiter) timeLeftAfterQueuing(limit time.Duration) time.Duration {
 	if last := w.lastQueuedAt.Load(); last != nil {
 		return time.Until(last.Add(limit))
 	}
 	return 0
 }
 
-// queuedKey is a key in an ssh-agent that signs through an agentWaiter.
-type queuedKey struct {
+// queuedAgentSigner is a key in an ssh-agent that signs through an sshAgentWaiter.
+type queuedAgentSigner struct {
 	ssh.AlgorithmSigner
-	waiter *agentWaiter
-	conn   io.Closer
+	waiter    *sshAgentWaiter
+	agentConn io.Closer
 }
 
-func (k queuedKey) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
+func (k queuedAgentSigner) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
 	return k.SignWithAlgorithm(random, data, "")
 }
 
-func (k queuedKey) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
-	err = k.waiter.sign(k.conn, func() (err error) {
+func (k queuedAgentSigner) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
+	err = k.waiter.sign(k.agentConn, func() (err error) {
 		signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm)
 		return err
 	})

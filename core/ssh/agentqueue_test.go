@@ -45,14 +45,14 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 		{"many touches", 40, 1, 0, 2 * time.Second, 0, 80 * time.Second},
 		{"slow touches", 3, 1, 0, 40 * time.Second, 0, 120 * time.Second},
 		{"parallel agent", 40, 40, 0, time.Second, 0, time.Second},
-		{"dead agent", 40, 1, never, 0, 40, agentTimeout},
-		{"nobody touches", 40, 1, 0, never, 40, handshakeTimeout},
-		{"the token gives up on each request", 16, 1, 0, untilRefusal, 16, handshakeTimeout + 2*untilRefusal},
-		{"nobody touches a parallel agent", 40, 40, 0, never, 40, handshakeTimeout},
+		{"dead agent", 40, 1, never, 0, 40, sshAgentTimeout},
+		{"nobody touches", 40, 1, 0, never, 40, authTimeout},
+		{"the token gives up on each request", 16, 1, 0, untilRefusal, 16, authTimeout + 2*untilRefusal},
+		{"nobody touches a parallel agent", 40, 40, 0, never, 40, authTimeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var queues AgentQueues
+				var queues SSHAgentQueues
 				var logins sync.WaitGroup
 				var failed atomic.Int32
 				serving := make(chan struct{}, tt.atOnce)
@@ -60,7 +60,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 
 				for range tt.logins {
 					logins.Go(func() {
-						w := agentWaiter{queue: queues.forSocket("socket")}
+						w := sshAgentWaiter{queue: queues.forSocket("socket")}
 						conn := slowAgentConn{serving, make(chan struct{})}
 						sign := func() error {
 							conn.request(tt.sign)()
@@ -70,9 +70,9 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 							return nil
 						}
 
-						if w.runRequest(conn, conn.request(tt.list)) != nil || w.sign(conn, sign) != nil {
+						if w.runNonSigningRequest(conn, conn.request(tt.list)) != nil || w.sign(conn, sign) != nil {
 							failed.Add(1)
-						} else if time.Since(began) > handshakeTimeout && w.timeLeft(handshakeTimeout) <= 0 {
+						} else if time.Since(began) > authTimeout && w.timeLeftAfterQueuing(authTimeout) <= 0 {
 							t.Error("the handshake timed out during the wait")
 						}
 					})
@@ -90,17 +90,17 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 
 func TestRequestBehindRefusedSignatureIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		queue := new(agentQueue)
+		queue := new(sshAgentQueue)
 		conn := slowAgentConn{make(chan struct{}, 1), make(chan struct{})}
-		first, second := agentWaiter{queue: queue}, agentWaiter{queue: queue}
+		first, second := sshAgentWaiter{queue: queue}, sshAgentWaiter{queue: queue}
 
 		go first.sign(conn, func() error {
-			conn.request(2*agentTimeout - time.Millisecond)() // ends just before the second login checks its limit
+			conn.request(2*sshAgentTimeout - time.Millisecond)() // ends just before the second login checks its limit
 			return errors.New("no touch")
 		})
 		synctest.Wait()
 
-		if err := second.runRequest(conn, conn.request(queuePollInterval/2)); err != nil {
+		if err := second.runNonSigningRequest(conn, conn.request(queuePollInterval/2)); err != nil {
 			t.Errorf("got %v, want a response", err)
 		}
 	})

@@ -29,7 +29,7 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 		to          *[]string
 	}{
 		// curve25519-sha256@libssh.org is the older name of curve25519-sha256.
-		{"KexAlgorithms", c.KexAlgorithms, preferredFirst(good.KeyExchanges), append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
+		{"KexAlgorithms", c.KexAlgorithms, sortKexByPreference(good.KeyExchanges), append(weak.KeyExchanges, "curve25519-sha256@libssh.org"), &conf.KeyExchanges},
 		{"Ciphers", c.Ciphers, good.Ciphers, weak.Ciphers, &conf.Ciphers},
 		{"MACs", c.MACs, good.MACs, weak.MACs, &conf.MACs},
 	} {
@@ -46,8 +46,8 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 	return nil
 }
 
-// preferredFirst puts ML-KEM and then Curve25519 before the slower NIST curves, as OpenSSH does.
-func preferredFirst(exchanges []string) []string {
+// sortKexByPreference puts ML-KEM and then Curve25519 before the slower NIST curves, as OpenSSH does.
+func sortKexByPreference(exchanges []string) []string {
 	first := []string{ssh.KeyExchangeMLKEM768X25519, ssh.KeyExchangeCurve25519}
 	rank := func(name string) uint { return uint(slices.Index(first, name)) } // -1 becomes the last rank
 	slices.SortStableFunc(exchanges, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
@@ -66,7 +66,7 @@ func filterSupported(c *sshconfig.Config, keyword string, asked, supported []str
 	if len(out) == 0 {
 		hint := "fleet supports " + strings.Join(supported, ",")
 		if keyword == "KexAlgorithms" {
-			hint += "\n" + defaultExchangesHint
+			hint += "\n" + defaultKexHint
 		}
 		return nil, fault.New(fault.Unreachable, "algorithms",
 			"cannot connect to %s: %s is %s, and fleet supports none of these", c, keyword, strings.Join(asked, ",")).
@@ -76,22 +76,22 @@ func filterSupported(c *sshconfig.Config, keyword string, asked, supported []str
 	return out, nil
 }
 
-// defaultExchangesHint does not name ML-KEM in the option, because an ssh before 9.9 refuses a configuration with that name.
-const defaultExchangesHint = "to offer the default key exchanges, which include ML-KEM, set KexAlgorithms +curve25519-sha256 for this host, above your own list"
+// defaultKexHint does not name ML-KEM in the option, because an ssh before 9.9 refuses a configuration with that name.
+const defaultKexHint = "to offer the default key exchanges, which include ML-KEM, set KexAlgorithms +curve25519-sha256 for this host, above your own list"
 
 // noCommonKexError explains a handshake that has failed with this text, which ends with the server's key exchanges.
 func noCommonKexError(c *sshconfig.Config, text string) error {
 	err := unreachableError(c, errors.New(text))
 	_, offered, _ := strings.Cut(text, "peer offered")
 	if strings.Contains(offered, ssh.KeyExchangeMLKEM768X25519) {
-		return fault.Of(err).WithHint("%s", defaultExchangesHint)
+		return fault.Of(err).WithHint("%s", defaultKexHint)
 	}
 	return err
 }
 
-// checkPublicKeyAllowed returns an error if the configuration forbids public key
+// checkPubkeyAuthAllowed returns an error if the configuration forbids public key
 // authentication, which is the only method that fleet supports.
-func checkPublicKeyAllowed(c *sshconfig.Config) error {
+func checkPubkeyAuthAllowed(c *sshconfig.Config) error {
 	why := ""
 	switch {
 	case c.NoPubkeyAuthentication:
@@ -105,10 +105,10 @@ func checkPublicKeyAllowed(c *sshconfig.Config) error {
 		WithHint("allow publickey for this host in the ssh configuration, or add -o PubkeyAuthentication=yes -o PreferredAuthentications=publickey")
 }
 
-// restrictSigner limits a signer to the signature algorithms that PubkeyAcceptedAlgorithms
+// restrictSignerAlgorithms limits a signer to the signature algorithms that PubkeyAcceptedAlgorithms
 // allows. If no algorithm is left, it returns nil and the reason. RSA always signs with
 // SHA-2.
-func restrictSigner(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
+func restrictSignerAlgorithms(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 	key := s.PublicKey()
 	if bits := rsaBits(key); bits > 0 && bits < c.RequiredRSASize {
 		return nil, fmt.Sprintf("it has %d bits, but RequiredRSASize is %d", bits, c.RequiredRSASize)
@@ -181,10 +181,10 @@ func isCASignatureAllowed(c *sshconfig.Config, key ssh.PublicKey) bool {
 	return cert.Signature.Format != ssh.KeyAlgoRSA
 }
 
-// keepaliveTimes returns how often to send a keepalive and how long to wait for the
+// keepaliveSettings returns how often to send a keepalive and how long to wait for the
 // answer. ServerAliveInterval and ServerAliveCountMax can shorten both times but not
 // lengthen them, so a dead connection is always noticed within 45 seconds.
-func keepaliveTimes(c *sshconfig.Config) (interval, timeout time.Duration) {
+func keepaliveSettings(c *sshconfig.Config) (interval, timeout time.Duration) {
 	interval, timeout = keepaliveInterval, keepaliveTimeout
 	if c.ServerAliveInterval > 0 && c.ServerAliveInterval < interval {
 		interval = c.ServerAliveInterval

@@ -129,7 +129,7 @@ func TestPinsDecideHostKeyAlgorithms(t *testing.T) { // R2
 		if !slices.Equal(got, c.want) || (err == nil) != (c.want != nil) {
 			t.Errorf("%s: HostKeyAlgorithms: got %q, error %v; want the algorithms of this case, or an error if there are none", what, got, err)
 		}
-		if f := fault.Of(err); f != nil && f.Exit != fault.HostKey {
+		if f := fault.Of(err); f != nil && f.ExitStatus != fault.HostKey {
 			t.Errorf("%s: HostKeyAlgorithms: got %v, want exit fault.HostKey", what, err)
 		}
 	}
@@ -155,7 +155,7 @@ func TestKeysAreOfferedAsConfigured(t *testing.T) {
 		"Ed25519 is not in the list":            {ed, []string{ssh.KeyAlgoRSASHA512}, 0, nil, false},
 		"only Ed25519 certificates are allowed": {ed, []string{ssh.CertAlgoED25519v01}, 0, nil, false},
 	} {
-		s, why := restrictSigner(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
+		s, why := restrictSignerAlgorithms(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
 		if (s != nil) != c.taken || (why == "") != c.taken {
 			t.Errorf("%s: signerFor: got %v, why %q; want either a signer or a reason, as this case requires", what, s, why)
 		}
@@ -175,7 +175,7 @@ func TestConfigurationMustAllowPublicKeys(t *testing.T) {
 		"not named":          {sshconfig.Config{PreferredAuthentications: []string{"password"}}, false},
 		"switched off":       {sshconfig.Config{NoPubkeyAuthentication: true}, false},
 	} {
-		if err := checkPublicKeyAllowed(&c.conf); (err == nil) != c.ok || err != nil && fault.Of(err).Hint == "" {
+		if err := checkPubkeyAuthAllowed(&c.conf); (err == nil) != c.ok || err != nil && fault.Of(err).Hint == "" {
 			t.Errorf("%s: checkPublicKeyAllowed(&c.conf): got %v, want an error with a hint only if public keys are disabled", what, err)
 		}
 	}
@@ -194,7 +194,7 @@ func TestKeepaliveIsNeverSlowerThanDefault(t *testing.T) { // R32
 		"never gives up":  {5 * time.Second, 0, 5 * time.Second, 15 * time.Second},
 		"absurd count":    {time.Second, 1 << 40, time.Second, 15 * time.Second},
 	} {
-		interval, timeout := keepaliveTimes(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
+		interval, timeout := keepaliveSettings(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
 		if interval != c.wantInterval || timeout != c.wantTimeout {
 			t.Errorf("%s: keepaliveTimes: got every %s, patience %s; want every %v and patience %v", what, interval, timeout, c.wantInterval, c.wantTimeout)
 		}

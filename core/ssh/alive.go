@@ -14,16 +14,16 @@ import (
 type activityConn struct {
 	net.Conn
 	mu              sync.Mutex
-	nextRead        chan struct{} // closed when more bytes arrive; nil if nobody waits
+	dataArrived     chan struct{} // closed when more bytes arrive; nil if nobody waits
 	lastReadAt      time.Time     // when bytes last arrived
-	lastBulkWriteAt time.Time     // the time of the last write of at least minBulkWrite bytes
+	lastBulkWriteAt time.Time     // the time of the last write of at least minBulkWriteBytes bytes
 }
 
-// minBulkWrite is the smallest write, in bytes, that is treated as part of an upload.
-const minBulkWrite = 8 << 10
+// minBulkWriteBytes is the smallest write, in bytes, that is treated as part of an upload.
+const minBulkWriteBytes = 8 << 10
 
 func (a *activityConn) Write(b []byte) (int, error) {
-	if len(b) >= minBulkWrite {
+	if len(b) >= minBulkWriteBytes {
 		a.mu.Lock()
 		a.lastBulkWriteAt = time.Now()
 		a.mu.Unlock()
@@ -31,9 +31,9 @@ func (a *activityConn) Write(b []byte) (int, error) {
 	return a.Conn.Write(b)
 }
 
-// IsUploading reports whether the connection has carried an upload in the last minute. If so, keepalives may be
+// UploadedRecently reports whether the connection has carried an upload in the last minute. If so, keepalives may be
 // delayed, because they queue behind the uploaded data.
-func (c *Conn) IsUploading() bool {
+func (c *Conn) UploadedRecently() bool {
 	c.activity.mu.Lock()
 	defer c.activity.mu.Unlock()
 	return time.Since(c.activity.lastBulkWriteAt) < time.Minute
@@ -46,9 +46,9 @@ func (a *activityConn) Read(b []byte) (int, error) {
 	if n > 0 {
 		a.lastReadAt = time.Now()
 	}
-	if n > 0 && a.nextRead != nil {
-		close(a.nextRead)
-		a.nextRead = nil
+	if n > 0 && a.dataArrived != nil {
+		close(a.dataArrived)
+		a.dataArrived = nil
 	}
 	return n, err
 }
@@ -56,30 +56,30 @@ func (a *activityConn) Read(b []byte) (int, error) {
 // maxKeepaliveQueueTime is how long the answer to a keepalive may wait behind other data.
 const maxKeepaliveQueueTime = 10 * time.Minute
 
-// timeLeft returns how much longer to wait for the answer to a keepalive. Any arriving data is a sign of life, because on
+// keepaliveTimeLeft returns how much longer to wait for the answer to a keepalive. Any arriving data is a sign of life, because on
 // a slow link the answer queues behind a copy.
-func (a *activityConn) timeLeft(asked time.Time, timeout time.Duration) time.Duration {
+func (a *activityConn) keepaliveTimeLeft(asked time.Time, timeout time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return min(timeout-time.Since(a.lastReadAt), maxKeepaliveQueueTime-time.Since(asked))
 }
 
-// NextData returns a channel that is closed when the server sends anything. Until then, all calls
+// NotifyOnNextData returns a channel that is closed when the server sends anything. Until then, all calls
 // return the same channel.
-func (c *Conn) NextData() <-chan struct{} {
+func (c *Conn) NotifyOnNextData() <-chan struct{} {
 	a := c.activity
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.nextRead == nil {
-		a.nextRead = make(chan struct{})
+	if a.dataArrived == nil {
+		a.dataArrived = make(chan struct{})
 	}
-	return a.nextRead
+	return a.dataArrived
 }
 
-// Ping sends a keepalive now, using the usual keepalive timeout (see CheckAlive).
+// Ping sends a keepalive now, using the usual keepalive timeout (see PingOrClose).
 func (c *Conn) Ping() {
-	_, timeout := keepaliveTimes(c.Config)
-	c.CheckAlive(timeout)
+	_, timeout := keepaliveSettings(c.Config)
+	c.PingOrClose(timeout)
 }
 
 // sendKeepalive returns when the server has answered, or the connection has ended.
@@ -103,12 +103,12 @@ func (c *Conn) sendKeepalive() error {
 	return err
 }
 
-// RoundTrip returns the round-trip time that was measured during the login.
-func (c *Conn) RoundTrip() time.Duration { return c.rtt }
+// LoginRTT returns the round-trip time that was measured during the login.
+func (c *Conn) LoginRTT() time.Duration { return c.rtt }
 
-// TimedOutAt returns when an unanswered keepalive closed the connection, or the zero time.
-func (c *Conn) TimedOutAt() time.Time {
-	if at := c.timedOutAt.Load(); at != nil {
+// KeepaliveTimedOutAt returns when an unanswered keepalive closed the connection, or the zero time.
+func (c *Conn) KeepaliveTimedOutAt() time.Time {
+	if at := c.keepaliveTimedOutAt.Load(); at != nil {
 		return *at
 	}
 	return time.Time{}

@@ -48,7 +48,7 @@ func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 			})
 
 			began := time.Now()
-			if c.CheckAlive(timeout) || time.Since(began) != want {
+			if c.PingOrClose(timeout) || time.Since(began) != want {
 				t.Errorf("with data for %v, the connection has lasted %v, want %v", dataFor, time.Since(began), want)
 			}
 		})

@@ -8,11 +8,11 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 )
 
-// hostKeysRequest is the name of the request in which a server lists its host keys
+// hostKeysRequestName is the name of the request in which a server lists its host keys
 // (OpenSSH PROTOCOL, section 2.5).
-const hostKeysRequest = "hostkeys-00@openssh.com"
+const hostKeysRequestName = "hostkeys-00@openssh.com"
 
-// maxAnnouncedKeys is the maximum number of keys that fleet reads from a hostKeysRequest.
+// maxAnnouncedKeys is the maximum number of keys that fleet reads from a hostKeysRequestName.
 const maxAnnouncedKeys = 64
 
 // logAnnouncedKeys forwards the server's global requests. If the server announces additional host keys, they are
@@ -22,8 +22,8 @@ func (c *Conn) logAnnouncedKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 	go func() { // this goroutine ends with the connection, because x/crypto/ssh then closes the channel
 		defer close(out)
 		for r := range in {
-			if r.Type == hostKeysRequest {
-				for _, k := range announcedKeys(r.Payload) {
+			if r.Type == hostKeysRequestName {
+				for _, k := range parseAnnouncedKeys(r.Payload) {
 					if string(k.Marshal()) != string(hostkey.UnwrapCertificate(c.HostKey).Marshal()) {
 						c.notef("%s announces an additional host key: %s; it is not pinned", c.HostKeyID, hostkey.Describe(k))
 					}
@@ -36,9 +36,9 @@ func (c *Conn) logAnnouncedKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 	return out
 }
 
-// announcedKeys returns the host keys in a server's request. It skips keys of unknown types,
+// parseAnnouncedKeys returns the host keys in a server's request. It skips keys of unknown types,
 // and stops at the first incomplete entry.
-func announcedKeys(payload []byte) (keys []ssh.PublicKey) {
+func parseAnnouncedKeys(payload []byte) (keys []ssh.PublicKey) {
 	for range maxAnnouncedKeys {
 		if len(payload) < 4 {
 			return keys

@@ -26,48 +26,48 @@ import (
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
-// maxKeys is the maximum number of keys to offer in one login. Explicitly configured keys are offered first,
+// maxOfferedKeys is the maximum number of keys to offer in one login. Explicitly configured keys are offered first,
 // because by default sshd disconnects after six failed attempts.
-const maxKeys = 12
+const maxOfferedKeys = 12
 
-// agentTimeout is how long to wait for the ssh-agent to list its keys. It is long enough to unlock a password
+// sshAgentTimeout is how long to wait for the ssh-agent to list its keys. It is long enough to unlock a password
 // manager, yet short enough that the login can still fall back to a key file.
-const agentTimeout = 15 * time.Second
+const sshAgentTimeout = 15 * time.Second
 
-// auth collects the SSH keys to offer when logging in to one destination.
-type auth struct {
+// loginKeyLoader collects the SSH keys to offer when logging in to one destination.
+type loginKeyLoader struct {
 	config         *sshconfig.Config
 	notef          func(string, ...any)
 	pkcs11Provider string // see sshconfig.Chain.PKCS11Providers
 	isJumpHost     bool   // the destination is a jump host
-	waiter         agentWaiter
+	agentWaiter    sshAgentWaiter
 
-	connMu sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
-	conn   net.Conn
-	closed bool
+	connMu       sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
+	sshAgentConn net.Conn
+	closed       bool
 
-	mu             sync.Mutex // protects the fields below
-	agent          agent.ExtendedAgent
-	binding        []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
-	files          map[string]keyFile
-	encryptedHints []string // how to load each key file that has a passphrase
-	expiredHints   []string // see expiryHints
-	skipReasons    []string // why each skipped key file was unusable
-	agentErr       error
-	interrupted    bool     // a signal ended the read of a file, so the login must not go on
-	offered        []string // the path or fingerprint of each offered key
+	mu                sync.Mutex // protects the fields below
+	agentClient       agent.ExtendedAgent
+	sessionBinding    []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
+	keyFileCache      map[string]cachedKeyFile
+	encryptedKeyHints []string // how to load each key file that has a passphrase
+	expiredCertHints  []string // see expiredCertHints
+	skipReasons       []string // why each skipped key file was unusable
+	agentErr          error
+	readInterrupted   bool     // a signal ended the read of a file, so the login must not go on
+	offeredKeyNames   []string // the path or fingerprint of each offered key
 }
 
-func (a *auth) close() {
+func (a *loginKeyLoader) close() {
 	a.connMu.Lock()
 	defer a.connMu.Unlock()
 	a.closed = true
-	if a.conn != nil {
-		a.conn.Close()
+	if a.sshAgentConn != nil {
+		a.sshAgentConn.Close()
 	}
 }
 
-// signers returns the keys in the order in which they are offered:
+// signersInOfferOrder returns the keys in the order in which they are offered:
 //
 //   - the configured key files, each through the ssh-agent if the ssh-agent holds the key
 //   - the ssh-agent's other keys, unless IdentitiesOnly is set
@@ -76,14 +76,14 @@ func (a *auth) close() {
 //
 // As in ssh, a default key that the ssh-agent holds comes before the ssh-agent's other
 // keys. Unusable files are skipped. The only error is fault.ErrReadInterrupted.
-func (a *auth) signers() ([]ssh.Signer, error) {
+func (a *loginKeyLoader) signersInOfferOrder() ([]ssh.Signer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	a.files = map[string]keyFile{}
-	defer clear(a.files) // do not keep the key files in memory for the lifetime of the connection
+	a.keyFileCache = map[string]cachedKeyFile{}
+	defer clear(a.keyFileCache) // do not keep the key files in memory for the lifetime of the connection
 
-	agentKeys, err := a.agentKeys()
+	agentKeys, err := a.listAgentKeys()
 	if err != nil {
 		a.agentErr = err
 		a.notef("cannot list the keys in the ssh-agent: %v", err)
@@ -112,7 +112,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		addFiles()
 	} else {
 		for _, f := range a.config.IdentityFiles {
-			if pub := a.readPublic(f); pub != nil {
+			if pub := a.readPublicKeyOrCert(f); pub != nil {
 				if s := findSigner(agentKeys, pub); s != nil {
 					add(s)
 				}
@@ -131,36 +131,36 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	}
 
 	now := time.Now()
-	out = expiredLast(out, now)[:min(len(out), maxKeys)]
-	out = expiredLast(a.filterAllowed(a.withCertificates(out, agentKeys)), now)
+	out = moveExpiredCertsLast(out, now)[:min(len(out), maxOfferedKeys)]
+	out = moveExpiredCertsLast(a.filterAllowed(a.withCertificates(out, agentKeys)), now)
 	for _, f := range a.config.IdentityFiles {
-		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
-			a.noteSkipped("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
+		if cert, ok := a.readPublicKeyOrCert(f).(*ssh.Certificate); ok && findSigner(out, cert) == nil {
+			a.recordSkippedKey("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
 		}
 	}
 
-	if a.interrupted {
+	if a.readInterrupted {
 		return nil, fault.ErrReadInterrupted
 	}
 
-	a.expiredHints = expiryHints(out, now)
-	a.offered = nil
+	a.expiredCertHints = expiredCertHints(out, now)
+	a.offeredKeyNames = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]
 		if name == "" {
 			name = hostkey.Describe(s.PublicKey())
 		}
-		a.offered = append(a.offered, name)
+		a.offeredKeyNames = append(a.offeredKeyNames, name)
 	}
 
 	return out, nil
 }
 
 // filterAllowed removes the keys that the configuration does not allow.
-func (a *auth) filterAllowed(keys []ssh.Signer) []ssh.Signer {
+func (a *loginKeyLoader) filterAllowed(keys []ssh.Signer) []ssh.Signer {
 	var out []ssh.Signer
 	for _, k := range keys {
-		s, why := restrictSigner(k, a.config)
+		s, why := restrictSignerAlgorithms(k, a.config)
 		if s == nil {
 			a.notef("the key %s is not offered: %s", hostkey.Describe(k.PublicKey()), why)
 			continue
@@ -170,94 +170,94 @@ func (a *auth) filterAllowed(keys []ssh.Signer) []ssh.Signer {
 	return out
 }
 
-func (a *auth) agentKeys() ([]ssh.Signer, error) {
+func (a *loginKeyLoader) listAgentKeys() ([]ssh.Signer, error) {
 	if a.config.IdentityAgent == "" {
 		return nil, nil
 	}
 
-	conn, err := a.agentConn()
+	conn, err := a.dialAgentOnce()
 	if err != nil {
 		return nil, err
 	}
-	if a.agent == nil {
-		a.agent = agent.NewClient(conn)
+	if a.agentClient == nil {
+		a.agentClient = agent.NewClient(conn)
 	}
 
-	if err := a.sendBinding(conn); err != nil {
+	if err := a.sendSessionBinding(conn); err != nil {
 		return nil, err
 	}
 
 	var keys []ssh.Signer
-	if timeout := a.waiter.runRequest(conn, func() { keys, err = a.agent.Signers() }); timeout != nil {
+	if timeout := a.agentWaiter.runNonSigningRequest(conn, func() { keys, err = a.agentClient.Signers() }); timeout != nil {
 		return nil, timeout
 	}
 	for i, key := range keys {
-		keys[i] = queuedKey{key.(ssh.AlgorithmSigner), &a.waiter, conn} // all keys of an agent client have that type
+		keys[i] = queuedAgentSigner{key.(ssh.AlgorithmSigner), &a.agentWaiter, conn} // all keys of an agent client have that type
 	}
 	return keys, err
 }
 
-// setBinding names the session for which the ssh-agent is asked to sign. It must be called before signers.
-func (a *auth) setBinding(binding []byte) {
+// setSessionBinding names the session for which the ssh-agent is asked to sign. It must be called before signers.
+func (a *loginKeyLoader) setSessionBinding(binding []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.binding = binding
+	a.sessionBinding = binding
 }
 
-// sendBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
-func (a *auth) sendBinding(conn net.Conn) error {
-	if a.binding == nil {
+// sendSessionBinding sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
+func (a *loginKeyLoader) sendSessionBinding(conn net.Conn) error {
+	if a.sessionBinding == nil {
 		return nil
 	}
-	return a.waiter.runRequest(conn, func() { a.agent.Extension(sshlogin.BindExtension, a.binding) })
+	return a.agentWaiter.runNonSigningRequest(conn, func() { a.agentClient.Extension(sshlogin.BindExtension, a.sessionBinding) })
 }
 
-func (a *auth) agentConn() (_ net.Conn, err error) {
+func (a *loginKeyLoader) dialAgentOnce() (_ net.Conn, err error) {
 	a.connMu.Lock()
 	defer a.connMu.Unlock()
 	if a.closed {
 		return nil, net.ErrClosed
 	}
-	if a.conn == nil {
-		a.conn, err = net.DialTimeout("unix", a.config.IdentityAgent, agentTimeout)
+	if a.sshAgentConn == nil {
+		a.sshAgentConn, err = net.DialTimeout("unix", a.config.IdentityAgent, sshAgentTimeout)
 	}
-	return a.conn, err
+	return a.sshAgentConn, err
 }
 
-// AgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". Afterwards, AgentKeys sets the
+// ListSSHAgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". Afterwards, ListSSHAgentKeys sets the
 // connection's deadline to signFor from now, to leave time for signing.
-func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
-	deadline := time.Now().Add(agentTimeout)
+func ListSSHAgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
+	deadline := time.Now().Add(sshAgentTimeout)
 	conn.SetDeadline(deadline)
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
 		conn.Close() // a late response must not pass for the response to the next request
-		return nil, agentTimeoutError(agentTimeout)
+		return nil, sshAgentTimeoutError(sshAgentTimeout)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
 	return keys, err
 }
 
-// keyFile caches the result of reading a key file.
-type keyFile struct {
-	text   []byte
-	err    error
-	public ssh.PublicKey // set once the private key is parsed
+// cachedKeyFile caches the result of reading a key file.
+type cachedKeyFile struct {
+	text    []byte
+	readErr error
+	public  ssh.PublicKey // set once the private key is parsed
 }
 
 // readKeyFile returns a key file's content. It caches the result, because the file may be a pipe that can be read
 // only once. After a signal it reads no further file, because that file could block too.
-func (a *auth) readKeyFile(path string) ([]byte, error) {
-	if a.interrupted {
+func (a *loginKeyLoader) readKeyFile(path string) ([]byte, error) {
+	if a.readInterrupted {
 		return nil, fault.ErrReadInterrupted
 	}
-	f, ok := a.files[path]
+	f, ok := a.keyFileCache[path]
 	if !ok {
-		f.text, f.err = textfile.ReadFile(path, maxKeyFile)
-		a.files[path] = f
-		a.interrupted = errors.Is(f.err, fault.ErrReadInterrupted)
+		f.text, f.readErr = textfile.ReadDecoded(path, maxKeyFileBytes)
+		a.keyFileCache[path] = f
+		a.readInterrupted = errors.Is(f.readErr, fault.ErrReadInterrupted)
 	}
-	return f.text, f.err
+	return f.text, f.readErr
 }
 
 // ParsePrivateKey is like ssh.ParsePrivateKey, but its error explains how to convert a PuTTY key, and it
@@ -272,13 +272,13 @@ func ParsePrivateKey(text []byte) (ssh.Signer, error) {
 	return ssh.ParsePrivateKey(text)
 }
 
-// maxKeyFile is the maximum size of a key or certificate file, in bytes.
-const maxKeyFile = 1 << 20
+// maxKeyFileBytes is the maximum size of a key or certificate file, in bytes.
+const maxKeyFileBytes = 1 << 20
 
 // signerForFile returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
 // file itself. A file that contains only a public key works if the ssh-agent holds the private key.
-func (a *auth) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
-	pub := a.readPublic(path)
+func (a *loginKeyLoader) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
+	pub := a.readPublicKeyOrCert(path)
 	if pub != nil {
 		if s := findSigner(agentKeys, pub); s != nil {
 			return s
@@ -288,37 +288,37 @@ func (a *auth) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
 	b, err := a.readKeyFile(path)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
-			a.noteSkipped("cannot read the key %s: %v", path, err)
+			a.recordSkippedKey("cannot read the key %s: %v", path, err)
 		}
 		return nil
 	}
 
-	if pub != nil && parsePublic(b) != nil {
+	if pub != nil && parsePublicKeyLine(b) != nil {
 		if CertificateOf(pub) == nil { // a certificate's key can be in another file
-			a.noteSkipped("%s is a public key, and the ssh-agent does not hold its private key", path)
+			a.recordSkippedKey("%s is a public key, and the ssh-agent does not hold its private key", path)
 		}
 		return nil
 	}
 
 	st, err := os.Stat(path)
 	if err != nil {
-		a.noteSkipped("cannot read the mode of the key %s: %v", path, err)
+		a.recordSkippedKey("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
 
 	// Like OpenSSH, check permissions only on files that this account owns. This allows a secret mounted into
 	// a container, which typically has another owner and is group-readable.
 	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
-		a.noteSkipped("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
+		a.recordSkippedKey("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}
 
 	s, err := ParsePrivateKey(b)
-	foreign := ParseForeignKey(b)
+	foreign := ParseUnsupportedKey(b)
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
-		a.files[path] = keyFile{text: b, public: s.PublicKey()}
+		a.keyFileCache[path] = cachedKeyFile{text: b, public: s.PublicKey()}
 		return s
 	case errors.As(err, &needs):
 		if needs.PublicKey != nil {
@@ -326,21 +326,21 @@ func (a *auth) signerForFile(path string, agentKeys []ssh.Signer) ssh.Signer {
 				return s
 			}
 		}
-		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, SSHAddCommand(runtime.GOOS, path))
+		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, SSHAddHint(runtime.GOOS, path))
 		if a.config.IdentitiesOnly && pub == nil && needs.PublicKey == nil {
-			hint += "\n" + PublicFileHint(path)
+			hint += "\n" + CreatePubFileHint(path)
 		}
-		a.encryptedHints = append(a.encryptedHints, hint)
+		a.encryptedKeyHints = append(a.encryptedKeyHints, hint)
 	case isSecurityKeyFile(b):
-		a.noteSkipped("%s is a security key: load it into ssh-agent first (%s)", path, SSHAddCommand(runtime.GOOS, path))
+		a.recordSkippedKey("%s is a security key: load it into ssh-agent first (%s)", path, SSHAddHint(runtime.GOOS, path))
 	case foreign != nil:
 		if s := findSigner(agentKeys, foreign); s != nil {
 			return s
 		}
-		a.noteSkipped("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
-			path, foreign.Type(), SSHAddCommand(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
+		a.recordSkippedKey("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
+			path, foreign.Type(), SSHAddHint(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
 	default:
-		a.noteSkipped("cannot use the key %s: %v", path, err)
+		a.recordSkippedKey("cannot use the key %s: %v", path, err)
 	}
 
 	return nil
@@ -353,18 +353,18 @@ func isSecurityKeyFile(text []byte) bool {
 	return block != nil && (hasType(ssh.KeyAlgoSKED25519) || hasType(ssh.KeyAlgoSKECDSA256))
 }
 
-// noteSkipped records why a key file cannot be used. The reason is shown under -v, and as a
+// recordSkippedKey records why a key file cannot be used. The reason is shown under -v, and as a
 // hint if the login fails.
-func (a *auth) noteSkipped(format string, args ...any) {
+func (a *loginKeyLoader) recordSkippedKey(format string, args ...any) {
 	a.skipReasons = append(a.skipReasons, fmt.Sprintf(format, args...))
 	a.notef(format, args...)
 }
 
-// readPublic reads a public key or certificate from the file or from FILE.pub.
-func (a *auth) readPublic(path string) ssh.PublicKey {
+// readPublicKeyOrCert reads a public key or certificate from the file or from FILE.pub.
+func (a *loginKeyLoader) readPublicKeyOrCert(path string) ssh.PublicKey {
 	for _, name := range []string{path, path + ".pub"} {
 		if b, err := a.readKeyFile(name); err == nil {
-			if pub := parsePublic(b); pub != nil {
+			if pub := parsePublicKeyLine(b); pub != nil {
 				return pub
 			}
 		}
@@ -372,7 +372,7 @@ func (a *auth) readPublic(path string) ssh.PublicKey {
 	return nil
 }
 
-func parsePublic(b []byte) ssh.PublicKey {
+func parsePublicKeyLine(b []byte) ssh.PublicKey {
 	pub, _, _, _, err := ssh.ParseAuthorizedKey(b)
 	if err != nil {
 		return nil
@@ -381,21 +381,21 @@ func parsePublic(b []byte) ssh.PublicKey {
 }
 
 func findSigner(keys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
-	if i := indexOf(keys, pub); i >= 0 {
+	if i := indexOfKey(keys, pub); i >= 0 {
 		return keys[i]
 	}
 	return nil
 }
 
-// PublicFileHint tells how to create FILE.pub for a key file whose public key is encrypted too.
-func PublicFileHint(file string) string {
+// CreatePubFileHint tells how to create FILE.pub for a key file whose public key is encrypted too.
+func CreatePubFileHint(file string) string {
 	return fmt.Sprintf("fleet needs the public key to find it there: ssh-keygen -y -f %s >%s",
 		hostshell.CommandLine([]string{file}), hostshell.CommandLine([]string{file + ".pub"}))
 }
 
-// SSHAddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
+// SSHAddHint tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
 // if the keychain has the passphrases.
-func SSHAddCommand(goos string, files ...string) string {
+func SSHAddHint(goos string, files ...string) string {
 	add := "ssh-add " + hostshell.CommandLine(files)
 	if goos == "darwin" {
 		return "ssh-add --apple-load-keychain, or " + add
@@ -403,12 +403,12 @@ func SSHAddCommand(goos string, files ...string) string {
 	return add
 }
 
-// likelyCauses returns the hints that apply to any refused login: expired certificates, and a token that fleet cannot use.
-func (a *auth) likelyCauses() []string {
+// certAndPKCS11Hints returns the hints that apply to any refused login: expired certificates, and a token that fleet cannot use.
+func (a *loginKeyLoader) certAndPKCS11Hints() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	lines := slices.Clone(a.expiredHints)
+	lines := slices.Clone(a.expiredCertHints)
 	if a.pkcs11Provider != "" {
 		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{a.pkcs11Provider}))
 		if a.config.IdentitiesOnly {
@@ -420,27 +420,27 @@ func (a *auth) likelyCauses() []string {
 
 // refusalHint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
 // keys, but refused all that were offered.
-func (a *auth) refusalHint(keyRefused bool) string {
+func (a *loginKeyLoader) refusalHint(keyRefused bool) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	switch {
 	case len(a.config.MissingIdentities) > 0:
 		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
-	case len(a.encryptedHints) > 0:
-		return a.encryptedHints[0]
-	case len(a.offered) == 0 && a.agentErr != nil:
+	case len(a.encryptedKeyHints) > 0:
+		return a.encryptedKeyHints[0]
+	case len(a.offeredKeyNames) == 0 && a.agentErr != nil:
 		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
 	case len(a.skipReasons) > 0:
 		return strings.Join(a.skipReasons, "\n")
-	case len(a.offered) == 0:
+	case len(a.offeredKeyNames) == 0:
 		return "no SSH key is available: set IdentityFile in ~/.ssh/config, load a key into ssh-agent, or create one with ssh-keygen and add its public key to the account's authorized_keys on the host"
-	case keyRefused && len(a.offered) == 1:
+	case keyRefused && len(a.offeredKeyNames) == 1:
 		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config",
-			a.offered[0])
+			a.offeredKeyNames[0])
 	case keyRefused:
 		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s",
-			strings.Join(a.offered, "\n"))
+			strings.Join(a.offeredKeyNames, "\n"))
 	}
 
 	return ""

@@ -27,13 +27,13 @@ func TestWhoSeesBannerOfSlowLogin(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			filter := &bannerFilter{out: &out, mode: tt.show}
+			filter := &bannerFilter{out: &out, policy: tt.show}
 			io.WriteString(filter, "message from a proxy command\n")
 
-			banner := sshlogin.Banner{Server: "web", Show: Params{Output: filter}.showBanner}
+			banner := sshlogin.Banner{Server: "web", Show: DialParams{BannerOutput: filter}.showBanner}
 			banner.Add(tt.text)
 			banner.End(true) // releases the text, as a stall does
-			filter.finish(tt.failed)
+			filter.showHeldIfFailed(tt.failed)
 
 			if got := out.String(); strings.Contains(got, tt.text) != tt.want || !strings.Contains(got, "proxy command") {
 				t.Errorf("got %q, want the proxy command's line, and banner = %v", got, tt.want)

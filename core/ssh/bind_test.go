@@ -43,7 +43,7 @@ func TestKeyRestrictedToAHostLogsIn(t *testing.T) {
 
 	t.Run("target", func(t *testing.T) {
 		o := operator(t, target)
-		params := fleetssh.Params{Config: w.route.Chain.Target, Dial: o.params.Dial, Pins: hostkey.OpenStore(t.TempDir())}
+		params := fleetssh.DialParams{Config: w.route.Chain.Target, Dial: o.params.Dial, Pins: hostkey.OpenStore(t.TempDir())}
 		conn, err := fleetssh.Dial(t.Context(), params)
 		if err != nil {
 			t.Fatal(err)

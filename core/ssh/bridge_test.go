@@ -20,7 +20,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	var said []string
 	o.params.Notef = func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) }
 
-	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.SharedRuntimePrefix))
+	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.TmpRuntimeDirPrefix))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	}
 	defer l.Close()
 
-	agent := fleetssh.NewAgentSocket(o.confirmed(t), dirs, "box", o.params.Notef)
+	agent := fleetssh.NewAgentdDialer(o.confirmed(t), dirs, "box", o.params.Notef)
 	conn, err := agent.Dial(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	conn.Close()
 
 	l.Close()
-	latch := filepath.Join(dirs.Data, agentpath.LatchFile)
+	latch := filepath.Join(dirs.Data, agentpath.StopLatchFile)
 	for _, x := range []struct {
 		change func() error
 		code   string

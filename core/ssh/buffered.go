@@ -9,13 +9,13 @@ import (
 // buffer, that would be two system calls per 32 KiB. Most connections of a mux carry only short commands, and the
 // large buffer would be half of their memory.
 const (
-	firstReadAhead = 8 << 10
-	bulkReadAhead  = 128 << 10
+	initialReadBufferSize = 8 << 10
+	bulkReadBufferSize    = 128 << 10
 )
 
 // newBufferedConn adds a read buffer to c, to reduce the number of system calls. The buffer grows once a read has filled it.
 func newBufferedConn(c net.Conn) net.Conn {
-	return &bufferedConn{Conn: c, r: bufio.NewReaderSize(c, firstReadAhead)}
+	return &bufferedConn{Conn: c, r: bufio.NewReaderSize(c, initialReadBufferSize)}
 }
 
 type bufferedConn struct {
@@ -25,9 +25,9 @@ type bufferedConn struct {
 
 func (g *bufferedConn) Read(b []byte) (int, error) {
 	n, err := g.r.Read(b)
-	if g.r.Size() < bulkReadAhead && n+g.r.Buffered() >= firstReadAhead {
+	if g.r.Size() < bulkReadBufferSize && n+g.r.Buffered() >= initialReadBufferSize {
 		// The large buffer reads through the small one, which hands over what it holds and then passes large reads on.
-		g.r = bufio.NewReaderSize(g.r, bulkReadAhead)
+		g.r = bufio.NewReaderSize(g.r, bulkReadBufferSize)
 	}
 	return n, err
 }

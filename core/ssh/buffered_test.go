@@ -21,7 +21,7 @@ func (c *countedConn) Read(b []byte) (int, error) {
 }
 
 func TestReadBufferGrowsAndLosesNothing(t *testing.T) {
-	sent := make([]byte, 8*bulkReadAhead)
+	sent := make([]byte, 8*bulkReadBufferSize)
 	rand.NewChaCha8([32]byte{}).Read(sent)
 	conn := &countedConn{from: bytes.NewReader(sent)}
 	var got bytes.Buffer

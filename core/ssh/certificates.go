@@ -34,7 +34,7 @@ func CertificateExpiry(key ssh.PublicKey) time.Time {
 // Each offer counts toward the server's MaxAuthTries, and fleet orders plain keys differently from ssh. A certificate
 // therefore passes a key only if that key is still offered no later than ssh offers it. The target has two exceptions,
 // on which working logins may depend: certificate files come first, and an RSA certificate keeps its place.
-func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
+func (a *loginKeyLoader) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	files := a.config.CertificateFiles
 	if len(files) == 0 {
 		for _, f := range a.config.IdentityFiles {
@@ -44,7 +44,7 @@ func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
 
 	var offers []ssh.Signer
 	if !a.isJumpHost {
-		offers = a.certificatesIn(files, keys)
+		offers = a.certSignersFromFiles(files, keys)
 	}
 	for _, key := range keys {
 		keepsPlace := !a.isJumpHost && key.PublicKey().Type() == ssh.CertAlgoRSAv01
@@ -53,14 +53,14 @@ func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
 		}
 	}
 
-	fromFiles := a.certificatesIn(slices.Concat(files, a.config.IdentityFiles), slices.Concat(keys, agentKeys))
+	fromFiles := a.certSignersFromFiles(slices.Concat(files, a.config.IdentityFiles), slices.Concat(keys, agentKeys))
 	asSSH := a.sortLikeOpenSSH(slices.Concat(keys, fromFiles), agentKeys)
 	for rank, cert := range asSSH {
 		if findSigner(offers, cert.PublicKey()) != nil {
 			continue
 		}
 		at := len(offers)
-		for at > 0 && indexOf(asSSH, offers[at-1].PublicKey()) >= max(at, rank) {
+		for at > 0 && indexOfKey(asSSH, offers[at-1].PublicKey()) >= max(at, rank) {
 			at--
 		}
 		offers = slices.Insert(offers, at, cert)
@@ -68,11 +68,11 @@ func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	return offers
 }
 
-// certificatesIn returns a signer for each certificate in the files that one of the keys can sign for.
-func (a *auth) certificatesIn(files []string, keys []ssh.Signer) []ssh.Signer {
+// certSignersFromFiles returns a signer for each certificate in the files that one of the keys can sign for.
+func (a *loginKeyLoader) certSignersFromFiles(files []string, keys []ssh.Signer) []ssh.Signer {
 	var out []ssh.Signer
 	for _, f := range files {
-		cert, ok := a.readPublic(f).(*ssh.Certificate)
+		cert, ok := a.readPublicKeyOrCert(f).(*ssh.Certificate)
 		if !ok {
 			continue
 		}
@@ -91,7 +91,7 @@ func (a *auth) certificatesIn(files []string, keys []ssh.Signer) []ssh.Signer {
 
 // sortLikeOpenSSH sorts keys as ssh offers them: CertificateFile, the identity files that the ssh-agent holds, its other
 // keys, and then each remaining identity file, followed by its certificate.
-func (a *auth) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
+func (a *loginKeyLoader) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	var out, identities []ssh.Signer
 	appendKey := func(list []ssh.Signer, pub ssh.PublicKey) []ssh.Signer {
 		if key := findSigner(keys, pub); key != nil {
@@ -101,13 +101,13 @@ func (a *auth) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	}
 
 	for _, f := range a.config.IdentityFiles {
-		identities = appendKey(identities, a.readPublic(f))
-		identities = appendKey(identities, a.files[f].public)
-		identities = appendKey(identities, a.readPublic(f+"-cert"))
+		identities = appendKey(identities, a.readPublicKeyOrCert(f))
+		identities = appendKey(identities, a.keyFileCache[f].public)
+		identities = appendKey(identities, a.readPublicKeyOrCert(f+"-cert"))
 	}
 
 	for _, f := range a.config.CertificateFiles {
-		out = appendKey(out, a.readPublic(f))
+		out = appendKey(out, a.readPublicKeyOrCert(f))
 	}
 	for _, key := range agentKeys {
 		if findSigner(identities, key.PublicKey()) != nil {
@@ -120,8 +120,8 @@ func (a *auth) sortLikeOpenSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
 	return out
 }
 
-// indexOf returns the position of pub in keys, or -1. pub can be nil.
-func indexOf(keys []ssh.Signer, pub ssh.PublicKey) int {
+// indexOfKey returns the position of pub in keys, or -1. pub can be nil.
+func indexOfKey(keys []ssh.Signer, pub ssh.PublicKey) int {
 	if pub == nil {
 		return -1
 	}
@@ -130,23 +130,23 @@ func indexOf(keys []ssh.Signer, pub ssh.PublicKey) int {
 }
 
 func appendIfMissing(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
-	if indexOf(keys, key.PublicKey()) >= 0 {
+	if indexOfKey(keys, key.PublicKey()) >= 0 {
 		return keys
 	}
 	return append(keys, key)
 }
 
-func hasExpired(key ssh.Signer, now time.Time) bool {
+func isExpiredCert(key ssh.Signer, now time.Time) bool {
 	end := CertificateExpiry(key.PublicKey())
 	return !end.IsZero() && !now.Before(end)
 }
 
-// expiredLast moves expired certificates to the end, so that they do not use up MaxAuthTries. They are still offered,
+// moveExpiredCertsLast moves expired certificates to the end, so that they do not use up MaxAuthTries. They are still offered,
 // because the local clock may be wrong.
-func expiredLast(keys []ssh.Signer, now time.Time) []ssh.Signer {
+func moveExpiredCertsLast(keys []ssh.Signer, now time.Time) []ssh.Signer {
 	var valid, expired []ssh.Signer
 	for _, key := range keys {
-		if hasExpired(key, now) {
+		if isExpiredCert(key, now) {
 			expired = append(expired, key)
 		} else {
 			valid = append(valid, key)
@@ -155,14 +155,14 @@ func expiredLast(keys []ssh.Signer, now time.Time) []ssh.Signer {
 	return append(valid, expired...)
 }
 
-// expiryHints returns a line for each expired certificate among keys.
-func expiryHints(keys []ssh.Signer, now time.Time) []string {
+// expiredCertHints returns a line for each expired certificate among keys.
+func expiredCertHints(keys []ssh.Signer, now time.Time) []string {
 	var lines []string
 	for _, key := range keys {
-		if hasExpired(key, now) {
+		if isExpiredCert(key, now) {
 			end := CertificateExpiry(key.PublicKey())
 			lines = append(lines, fmt.Sprintf("your certificate %q expired at %s (%s ago): renew it, and try again",
-				CertificateOf(key.PublicKey()).KeyId, printable.Time(end), printable.Age(now.Sub(end))))
+				CertificateOf(key.PublicKey()).KeyId, printable.LocalTime(end), printable.Age(now.Sub(end))))
 		}
 	}
 	return lines

@@ -13,30 +13,30 @@ import (
 )
 
 // DialUnix opens a channel to a UNIX socket on the host. If the server refuses, the
-// error is an *ssh.OpenChannelError; see WhyRefused.
+// error is an *ssh.OpenChannelError; see DiagnoseChannelRefusal.
 func (c *Conn) DialUnix(ctx context.Context, path string) (net.Conn, error) {
-	if err := c.checkConfirmed(); err != nil {
+	if err := c.checkHostKeyConfirmed(); err != nil {
 		return nil, err
 	}
-	return c.dialUnix(ctx, path)
+	return c.dialUnixUnconfirmed(ctx, path)
 }
 
-func (c *Conn) dialUnix(ctx context.Context, path string) (net.Conn, error) {
-	client, err := c.channelOpener()
+func (c *Conn) dialUnixUnconfirmed(ctx context.Context, path string) (net.Conn, error) {
+	client, err := c.clientForChannels()
 	if err != nil {
 		return nil, err
 	}
 	conn, err := client.DialContext(ctx, "unix", path)
 	if err == nil {
-		c.channelsOpened.Add(1)
+		c.unixChannelsOpened.Add(1)
 	}
 	return conn, err
 }
 
-// TryUnix opens a channel to a UNIX socket and closes it without sending anything. TryUnix can be called
+// ProbeUnixSocket opens a channel to a UNIX socket and closes it without sending anything. ProbeUnixSocket can be called
 // before the host key is confirmed.
-func (c *Conn) TryUnix(ctx context.Context, path string) error {
-	conn, err := c.dialUnix(ctx, path)
+func (c *Conn) ProbeUnixSocket(ctx context.Context, path string) error {
+	conn, err := c.dialUnixUnconfirmed(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -47,25 +47,25 @@ func (c *Conn) TryUnix(ctx context.Context, path string) error {
 type ChannelRefusal string
 
 const (
-	RefusedMissing   ChannelRefusal = "missing"   // nothing listens at the path, or the account has no access to it
-	RefusedTooLong   ChannelRefusal = "too long"  // the path is too long for a socket address
-	RefusedForbidden ChannelRefusal = "forbidden" // the server does not allow such channels
-	RefusedExhausted ChannelRefusal = "exhausted" // the server cannot open another channel on this connection
+	RefusedSocketMissing ChannelRefusal = "missing"   // nothing listens at the path, or the account has no access to it
+	RefusedPathTooLong   ChannelRefusal = "too long"  // the path is too long for a socket address
+	RefusedForbidden     ChannelRefusal = "forbidden" // the server does not allow such channels
+	RefusedExhausted     ChannelRefusal = "exhausted" // the server cannot open another channel on this connection
 )
 
-// maxSocketPath maps the output of uname -s to the maximum length of a socket path (unix(7)).
-var maxSocketPath = map[string]int{"Linux": 107, "Darwin": 103}
+// maxSocketPathByOS maps the output of uname -s to the maximum length of a socket path (unix(7)).
+var maxSocketPathByOS = map[string]int{"Linux": 107, "Darwin": 103}
 
-// WhyRefused finds out why the server refused a channel. OpenSSH answers "connect
+// DiagnoseChannelRefusal finds out why the server refused a channel. OpenSSH answers "connect
 // failed" in all cases, and RFC 4254 section 5.1 has no code for most of them.
-// WhyRefused therefore examines the path on the host, and tests whether the server can still start
+// DiagnoseChannelRefusal therefore examines the path on the host, and tests whether the server can still start
 // programs:
 //
 //   - If nothing listens at the path, or the path is too long, that is the reason.
 //   - If such a channel has worked on this connection before, the server has run out of resources. The same
 //     applies if the server reports a shortage or cannot start another program.
 //   - Otherwise, the server forbids such channels.
-func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (ChannelRefusal, error) {
+func (c *Conn) DiagnoseChannelRefusal(ctx context.Context, path string, err error) (ChannelRefusal, error) {
 	refused := new(ssh.OpenChannelError)
 	if !errors.As(err, &refused) {
 		return "", err
@@ -73,7 +73,7 @@ func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (ChannelR
 
 	// On Linux, the script also detects a stale socket file: its path is missing from /proc/net/unix, which lists
 	// every bound socket.
-	r, err := c.run(ctx, hostshell.Script{Args: []string{path}, Body: `
+	r, err := c.runUnconfirmed(ctx, hostshell.Script{Args: []string{path}, Body: `
 uname -s
 if [ ! -S "$1" ]; then echo missing
 elif [ -r /proc/net/unix ] && ! grep -qF -- " $1" /proc/net/unix; then echo missing
@@ -83,15 +83,15 @@ fi`})
 	}
 
 	system, missing, _ := strings.Cut(strings.TrimSpace(string(r.Stdout)), "\n")
-	limit := maxSocketPath[system]
+	limit := maxSocketPathByOS[system]
 	switch {
 	case limit > 0 && len(path) > limit:
-		return RefusedTooLong, nil
+		return RefusedPathTooLong, nil
 	case missing != "":
-		return RefusedMissing, nil
+		return RefusedSocketMissing, nil
 	case refused.Reason == ssh.Prohibited || refused.Reason == ssh.UnknownChannelType:
 		return RefusedForbidden, nil
-	case refused.Reason == ssh.ResourceShortage || c.channelsOpened.Load() > 0:
+	case refused.Reason == ssh.ResourceShortage || c.unixChannelsOpened.Load() > 0:
 		return RefusedExhausted, nil
 	}
 
@@ -100,7 +100,7 @@ fi`})
 	// allow only one session, which may already be open.
 	sh, err := c.openShell(ctx)
 	if err == nil {
-		c.putShell(sh)
+		c.keepIdleOrClose(sh)
 		return RefusedForbidden, nil
 	}
 	if errors.As(err, &refused) {

@@ -42,7 +42,7 @@ func TestConfiguredAlgorithmsAreUsed(t *testing.T) {
 	o.with(func(c *sshconfig.Config) { c.Ciphers = []string{"aes128-cbc"} }).dial(t)
 	o.with(func(c *sshconfig.Config) { c.KexAlgorithms = []string{"diffie-hellman-group14-sha1"} }).dial(t)
 	_, err := ssh.Dial(t.Context(), o.with(func(c *sshconfig.Config) { c.Ciphers = []string{"aes128-gcm@openssh.com"} }).params)
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "aes128-gcm@openssh.com") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "aes128-gcm@openssh.com") {
 		t.Errorf(`Dial: got %v, want a fault with exit fault.Unreachable and message containing "aes128-gcm@openssh.com"`, err)
 	}
 }
@@ -136,7 +136,7 @@ func TestConnectTimeoutCoversKeyExchange(t *testing.T) {
 	o = o.with(func(c *sshconfig.Config) { c.ConnectTimeout = 50 * time.Millisecond })
 	o.params.Dial = func(context.Context, *sshconfig.Config) (net.Conn, error) { return near, nil }
 	_, err := ssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "50ms") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "50ms") {
 		t.Fatalf(`Dial: got %v, want a fault with exit fault.Unreachable and message containing "50ms"`, err)
 	}
 }

@@ -28,45 +28,45 @@ import (
 // Dialer opens the byte stream of an SSH connection.
 type Dialer func(ctx context.Context, c *sshconfig.Config) (net.Conn, error)
 
-// Params are the parameters of Dial.
-type Params struct {
+// DialParams are the parameters of Dial.
+type DialParams struct {
 	Config *sshconfig.Config
 	Dial   Dialer
 	Pins   *hostkey.Store
-	// JumpChain names the jump hosts that lead to this host, as in hostkey.Server. It is empty for a
+	// JumpChain names the jump hosts that lead to this host, as in hostkey.ServerID. It is empty for a
 	// direct connection.
 	JumpChain string
-	// TrustArgs holds the arguments that identify this host in a suggested `fleet trust` command.
-	TrustArgs []string
+	// TrustCommandArgs holds the arguments that identify this host in a suggested `fleet trust` command.
+	TrustCommandArgs []string
 	// DialTimeout is the time limit for the Dialer. If it is 0, the configured ConnectTimeout applies, or 20
 	// seconds by default.
 	DialTimeout time.Duration
 	// If IgnorePins is true, Dial connects to the host even if another key is pinned for it,
 	// because the person is about to replace that pin.
 	IgnorePins bool
-	// keySearch compares the host key with --fingerprint before the login. It can be nil.
-	keySearch *keySearch
-	// If hostKeyOnly is true, Dial returns the error hostKeySeenError instead of logging in.
-	hostKeyOnly bool
+	// fingerprintSearch compares the host key with --fingerprint before the login. It can be nil.
+	fingerprintSearch *fingerprintSearch
+	// If stopAtHostKey is true, Dial returns the error hostKeySeenError instead of logging in.
+	stopAtHostKey bool
 	// Notef receives the messages that a person sees under -v. It can be nil.
 	Notef func(format string, args ...any)
-	// Output receives the server's banner if the login stalls or fails. It can be nil.
-	Output io.Writer
+	// BannerOutput receives the server's banner if the login stalls or fails. It can be nil.
+	BannerOutput io.Writer
 	// pkcs11Provider is the host's PKCS11Provider, for hints.
 	pkcs11Provider string
-	// agentQueues can be nil.
-	agentQueues *AgentQueues
+	// sshAgentQueues can be nil.
+	sshAgentQueues *SSHAgentQueues
 }
 
 const (
 	// dialTimeout is the default for ConnectTimeout. It applies separately to connecting and to the key
 	// exchange.
 	dialTimeout = 20 * time.Second
-	// handshakeTimeout is the time limit for authentication. It leaves time to touch a hardware key.
-	handshakeTimeout = 60 * time.Second
+	// authTimeout is the time limit for authentication. It leaves time to touch a hardware key.
+	authTimeout = 60 * time.Second
 
-	// signalTimeout is how long an operation can delay the exit after a signal.
-	signalTimeout = 2 * time.Second
+	// exitGraceAfterSignal is how long an operation can delay the exit after a signal.
+	exitGraceAfterSignal = 2 * time.Second
 
 	keepaliveInterval = 30 * time.Second
 	keepaliveTimeout  = 15 * time.Second
@@ -75,42 +75,42 @@ const (
 // Conn is an SSH connection to one account on one host. Its methods can be called from several
 // goroutines.
 type Conn struct {
-	Config    *sshconfig.Config
-	HostKeyID hostkey.Server
-	HostKey   ssh.PublicKey // the host key or its certificate
-	Pinned    bool          // the key was already pinned
-	Evidence  []hostkey.Evidence
-	LoginKey  ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
+	Config             *sshconfig.Config
+	HostKeyID          hostkey.ServerID
+	HostKey            ssh.PublicKey // the host key or its certificate
+	WasPinned          bool          // the key was already pinned
+	KnownHostsEvidence []hostkey.Evidence
+	LoginKey           ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
 
-	relayMachine string // the machine's name if this is a relay, which has no peer and no pins
-	peer         *Peer
-	client       *ssh.Client
-	stream       net.Conn // the byte stream that the Dialer opened
-	activity     *activityConn
-	pins         *hostkey.Store
-	notef        func(string, ...any)
-	confirmed    atomic.Bool
-	kexDone      chan struct{} // closed after the first key exchange
-	closed       chan struct{} // closed by Close
-	ended        chan struct{} // closed when the connection has ended for any reason
-	timedOutAt   atomic.Pointer[time.Time]
-	closeOnce    sync.Once
-	wg           sync.WaitGroup
+	relayMachineName    string // the machine's name if this is a relay, which has no peer and no pins
+	peer                *Peer
+	client              *ssh.Client
+	rawStream           net.Conn // the byte stream that the Dialer opened
+	activity            *activityConn
+	pins                *hostkey.Store
+	notef               func(string, ...any)
+	hostKeyConfirmed    atomic.Bool
+	kexDone             chan struct{} // closed after the first key exchange
+	closeCalled         chan struct{} // closed by Close
+	ended               chan struct{} // closed when the connection has ended for any reason
+	keepaliveTimedOutAt atomic.Pointer[time.Time]
+	closeOnce           sync.Once
+	wg                  sync.WaitGroup
 
 	rtt       time.Duration // the round-trip time, measured during the handshake
 	shellMu   sync.Mutex
 	idleShell *shell
 
-	root           rootAccess
-	params         Params
-	siblingSlots   chan struct{}
-	sessions       sessionCounter
-	channelsOpened atomic.Int32 // how many UNIX socket channels have been opened
+	sudo               sudoState
+	dialParams         DialParams
+	extraConnSlots     chan struct{}
+	sessions           sessionCounter
+	unixChannelsOpened atomic.Int32 // how many UNIX socket channels have been opened
 }
 
 // Dial connects, compares the host key with the pins, and logs in. It also succeeds if no key is pinned yet;
-// see Pinned and ConfirmHostKey.
-func Dial(ctx context.Context, p Params) (c *Conn, err error) {
+// see WasPinned and PinHostKey.
+func Dial(ctx context.Context, p DialParams) (c *Conn, err error) {
 	err = sshlogin.Retry(ctx, func() error {
 		c, err = dial(ctx, p)
 		return err
@@ -131,23 +131,23 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 	return c, err
 }
 
-func dial(ctx context.Context, p Params) (*Conn, error) {
-	c := &Conn{Config: p.Config, HostKeyID: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.JumpChain}, params: p, pins: p.Pins, notef: p.Notef,
-		siblingSlots: make(chan struct{}, maxSiblings), sessions: sessionCounter{changed: make(chan struct{}, 1)},
-		kexDone: make(chan struct{}), closed: make(chan struct{})}
+func dial(ctx context.Context, p DialParams) (*Conn, error) {
+	c := &Conn{Config: p.Config, HostKeyID: hostkey.ServerID{Name: p.Config.KnownHostsName(), JumpChain: p.JumpChain}, dialParams: p, pins: p.Pins, notef: p.Notef,
+		extraConnSlots: make(chan struct{}, maxExtraConns), sessions: sessionCounter{maybeAvailable: make(chan struct{}, 1)},
+		kexDone: make(chan struct{}), closeCalled: make(chan struct{})}
 	if c.notef == nil {
 		c.notef = func(string, ...any) {}
 	}
 
-	peer, err := newPeer(p.Config, c.HostKeyID, p.Pins, p.IgnorePins, p.agentQueues, c.notef)
+	peer, err := newPeer(p.Config, c.HostKeyID, p.Pins, p.IgnorePins, p.sshAgentQueues, c.notef)
 	if err != nil {
 		return nil, err
 	}
 	defer peer.Close()
 	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
 
-	c.peer, peer.keySearch, peer.TrustArgs = peer, p.keySearch, p.TrustArgs
-	peer.auth.pkcs11Provider = p.pkcs11Provider
+	c.peer, peer.fingerprintSearch, peer.TrustCommandArgs = peer, p.fingerprintSearch, p.TrustCommandArgs
+	peer.keyLoader.pkcs11Provider = p.pkcs11Provider
 	banner := &sshlogin.Banner{Server: p.Config.String(), Show: p.showBanner}
 	login := &sshlogin.Login{}
 	var keyErr error
@@ -166,13 +166,13 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 
 			close(c.kexDone)
 			if p.Config.ProxyCommand != "" { // its ssh may have just used the same ssh-agent
-				peer.auth.waiter.queue.markSigned()
+				peer.keyLoader.agentWaiter.queue.markSigned()
 			}
-			if keyErr = peer.CheckKey(key); keyErr == nil && p.hostKeyOnly {
+			if keyErr = peer.CheckHostKey(key); keyErr == nil && p.stopAtHostKey {
 				keyErr = hostKeySeenError{peer}
 			}
 
-			c.HostKey, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
+			c.HostKey, c.WasPinned, c.KnownHostsEvidence = key, peer.WasPinned, peer.KnownHostsEvidence
 			return keyErr
 		},
 		ClientVersion:  "SSH-2.0-fleet",
@@ -206,18 +206,18 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, unreachableError(p.Config, err)
 	}
 
-	c.stream = raw
-	c.activity = &activityConn{Conn: quickAck(raw)}
+	c.rawStream = raw
+	c.activity = &activityConn{Conn: withQuickAck(raw)}
 	identified := &sshlogin.Conn{Conn: newBufferedConn(c.activity)}
 	login.Signers = func() ([]ssh.Signer, error) {
-		peer.auth.setBinding(identified.Binding(login.SessionID()))
+		peer.keyLoader.setSessionBinding(identified.Binding(login.SessionID()))
 		return peer.LoginKeys()
 	}
 
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	err = c.handshake(ctx, raw, conf)
-	err = proxyLoginOf(c.stream).finish(err)
+	err = proxyLoginOf(c.rawStream).finish(err)
 	banner.End(err != nil && ctx.Err() == nil)
 	if err != nil {
 		raw.Close()
@@ -239,26 +239,26 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	}
 
 	c.LoginKey = login.Accepted()
-	c.startMonitoring(timed.roundTrip())
+	c.startMonitoring(timed.finishMedianRTT())
 	return c, nil
 }
 
-func (p Params) showBanner(text string) {
-	if p.Output != nil {
-		io.WriteString(printable.NewWriter(p.Output), text)
+func (p DialParams) showBanner(text string) {
+	if p.BannerOutput != nil {
+		io.WriteString(printable.NewWriter(p.BannerOutput), text)
 	}
 }
 
 // startMonitoring begins to watch a connection that has logged in.
 func (c *Conn) startMonitoring(roundTrip time.Duration) {
 	c.rtt = roundTrip
-	c.confirmed.Store(c.Pinned)
+	c.hostKeyConfirmed.Store(c.WasPinned)
 	c.ended = make(chan struct{})
 	go func() { // this goroutine ends with the connection
 		c.client.Wait()
 		close(c.ended)
 	}()
-	c.wg.Go(c.keepalive)
+	c.wg.Go(c.keepaliveLoop)
 }
 
 func unreachableError(c *sshconfig.Config, err error) error {
@@ -296,7 +296,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	// because the person may have to touch a hardware key.
 	limit := dialTimeout
 	if c.Config.ProxyCommand != "" || c.Config.Transport != nil { // the program may be interactive, for example with a browser login
-		limit = handshakeTimeout
+		limit = authTimeout
 	}
 
 	if t := c.Config.ConnectTimeout; t > 0 {
@@ -317,7 +317,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 			c.client = ssh.NewClient(r.conn, r.chans, c.logAnnouncedKeys(r.reqs))
 			return nil
 		case <-keyed:
-			keyed, limit = nil, handshakeTimeout
+			keyed, limit = nil, authTimeout
 			timer.Reset(limit)
 		case <-ctx.Done():
 			why = context.Cause(ctx)
@@ -341,11 +341,11 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 
 // loginTimeLeft returns what remains of a time limit after the waits that do not count toward it.
 func (c *Conn) loginTimeLeft(limit time.Duration) time.Duration {
-	left := proxyLoginOf(c.stream).timeLeft(limit)
+	left := proxyLoginOf(c.rawStream).timeLeftAfterPrompts(limit)
 	if c.peer == nil {
 		return left
 	}
-	return max(left, c.peer.auth.waiter.timeLeft(limit))
+	return max(left, c.peer.keyLoader.agentWaiter.timeLeftAfterQueuing(limit))
 }
 
 // explainHandshakeError adds an exit code and a hint to a handshake error.
@@ -359,7 +359,7 @@ func (c *Conn) explainHandshakeError(err error) error {
 	case c.Lost() != nil:
 		return c.Lost()
 	case strings.Contains(text, "no common algorithm for host key"):
-		return c.peer.noCommonAlgorithmError(strings.TrimPrefix(text, "ssh: "))
+		return c.peer.noCommonHostKeyTypeError(strings.TrimPrefix(text, "ssh: "))
 	case strings.Contains(text, "no common algorithm for key exchange"):
 		return noCommonKexError(c.Config, text)
 	default:
@@ -370,25 +370,25 @@ func (c *Conn) explainHandshakeError(err error) error {
 // Lost returns an error if the connection was lost at a jump host or because a proxy
 // command ended, and nil otherwise.
 func (c *Conn) Lost() error {
-	if l, ok := c.stream.(interface{ Lost() error }); ok {
+	if l, ok := c.rawStream.(interface{ Lost() error }); ok {
 		return l.Lost()
 	}
 	return nil
 }
 
-// keepalive periodically pings the server, and closes the connection if a ping times out.
-func (c *Conn) keepalive() {
-	interval, timeout := keepaliveTimes(c.Config)
+// keepaliveLoop periodically pings the server, and closes the connection if a ping times out.
+func (c *Conn) keepaliveLoop() {
+	interval, timeout := keepaliveSettings(c.Config)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 
 	for {
 		select {
-		case <-c.closed:
+		case <-c.closeCalled:
 			return
 		case <-tick.C:
 		}
-		if !c.CheckAlive(timeout) {
+		if !c.PingOrClose(timeout) {
 			return
 		}
 	}
@@ -398,7 +398,7 @@ func (c *Conn) keepalive() {
 func (c *Conn) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
-		close(c.closed)
+		close(c.closeCalled)
 		err = c.client.Close()
 	})
 	c.wg.Wait()
@@ -408,9 +408,9 @@ func (c *Conn) Close() error {
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.ended }
 
-// CheckAlive sends a keepalive. It closes the connection and returns false if the server
+// PingOrClose sends a keepalive. It closes the connection and returns false if the server
 // sends nothing at all for the given time.
-func (c *Conn) CheckAlive(timeout time.Duration) bool {
+func (c *Conn) PingOrClose(timeout time.Duration) bool {
 	answered := make(chan error, 1)
 	go func() { // this goroutine ends when the answer comes or the connection is closed
 		answered <- c.sendKeepalive()
@@ -425,11 +425,11 @@ func (c *Conn) CheckAlive(timeout time.Duration) bool {
 			}
 			return err == nil
 		case <-time.After(left):
-			if left = c.activity.timeLeft(asked, timeout); left <= 0 {
+			if left = c.activity.keepaliveTimeLeft(asked, timeout); left <= 0 {
 				c.notef("no response from %s within %s, closing the connection", c.Config, timeout)
-				c.timedOutAt.Store(new(time.Now()))
+				c.keepaliveTimedOutAt.Store(new(time.Now()))
 			}
-		case <-c.closed:
+		case <-c.closeCalled:
 			left = 0
 		}
 	}
@@ -439,16 +439,16 @@ func (c *Conn) CheckAlive(timeout time.Duration) bool {
 	return false
 }
 
-// closeIfStuck makes sure that an operation ends soon after ctx is done. Some x/crypto/ssh calls, such as opening
+// closeIfCancelHangs makes sure that an operation ends soon after ctx is done. Some x/crypto/ssh calls, such as opening
 // a channel, wait for the server and cannot be interrupted. If the operation is still running one keepalive
-// timeout after ctx is done, closeIfStuck closes the connection. The caller must call ended() when the operation
+// timeout after ctx is done, closeIfCancelHangs closes the connection. The caller must call ended() when the operation
 // returns.
-func (c *Conn) closeIfStuck(ctx context.Context) (ended func()) {
+func (c *Conn) closeIfCancelHangs(ctx context.Context) (ended func()) {
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
-		_, timeout := keepaliveTimes(c.Config)
+		_, timeout := keepaliveSettings(c.Config)
 		if errors.Is(context.Cause(ctx), fault.ErrSignal) { // the process is exiting, so the connection can be closed sooner
-			timeout = min(timeout, signalTimeout)
+			timeout = min(timeout, exitGraceAfterSignal)
 		}
 
 		timer := time.NewTimer(timeout)
@@ -465,9 +465,9 @@ func (c *Conn) closeIfStuck(ctx context.Context) (ended func()) {
 	return func() { stop(); close(done) }
 }
 
-// StillPinned reads the pins again and reports whether the host key is still pinned.
-func (c *Conn) StillPinned() bool {
-	pins, err := c.pins.Pins(c.HostKeyID)
+// IsHostKeyStillPinned reads the pins again and reports whether the host key is still pinned.
+func (c *Conn) IsHostKeyStillPinned() bool {
+	pins, err := c.pins.OwnAndTeamPins(c.HostKeyID)
 	if err != nil {
 		return false
 	}
@@ -475,32 +475,34 @@ func (c *Conn) StillPinned() bool {
 	return ok && err == nil
 }
 
-// ConfirmHostKey pins the host key and makes the connection usable. The pin also records how the person
-// confirmed the key (see hostkey.Pin.By).
-func (c *Conn) ConfirmHostKey(ctx context.Context, by string) error {
-	if err := c.peer.ConfirmHostKey(ctx, by); err != nil {
+// PinHostKey pins the host key and makes the connection usable. The pin also records how the person
+// confirmed the key (see hostkey.Pin.ConfirmedBy).
+func (c *Conn) PinHostKey(ctx context.Context, by string) error {
+	if err := c.peer.PinHostKey(ctx, by); err != nil {
 		return err
 	}
-	c.confirmed.Store(true)
+	c.hostKeyConfirmed.Store(true)
 	return nil
 }
 
-// checkConfirmed returns an error until the host key is confirmed (R2).
-func (c *Conn) checkConfirmed() error {
-	if c.confirmed.Load() {
+// checkHostKeyConfirmed returns an error until the host key is confirmed (R2).
+func (c *Conn) checkHostKeyConfirmed() error {
+	if c.hostKeyConfirmed.Load() {
 		return nil
 	}
-	return UnconfirmedError(c)
+	return UnconfirmedHostKeyError(c)
 }
 
-// UnconfirmedError returns the error for a connection whose host key is not confirmed.
-func UnconfirmedError(c *Conn) error { return unconfirmedKeyError(c.SeenKey()) }
+// UnconfirmedHostKeyError returns the error for a connection whose host key is not confirmed.
+func UnconfirmedHostKeyError(c *Conn) error { return unconfirmedKeyError(c.SeenHostKey()) }
 
-func unconfirmedKeyError(k hostkey.SeenKey) error { return unconfirmedWithHint(k, trustCommand(k)) }
+func unconfirmedKeyError(k hostkey.SeenKey) error {
+	return unconfirmedErrorWithCommand(k, trustCommand(k))
+}
 
-// unconfirmedWithHint returns the error for a host key that is not confirmed. The hint contains the given
+// unconfirmedErrorWithCommand returns the error for a host key that is not confirmed. The hint contains the given
 // command, which confirms the key.
-func unconfirmedWithHint(k hostkey.SeenKey, confirm string) *fault.Error {
+func unconfirmedErrorWithCommand(k hostkey.SeenKey, confirm string) *fault.Error {
 	server := k.HostKeyID.String()
 	if k.IsJumpHost {
 		server = "jump host " + server
@@ -511,8 +513,8 @@ func unconfirmedWithHint(k hostkey.SeenKey, confirm string) *fault.Error {
 	}
 	return fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s", server, hostkey.Describe(k.Key)).
 		WithHint("%scompare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",
-			known, hostkey.DefaultPublicKeyPath(k.Key), confirm)
+			known, hostkey.DefaultSSHDKeyPath(k.Key), confirm)
 }
 
-// SeenKey returns the host key and what fleet knows about it.
-func (c *Conn) SeenKey() hostkey.SeenKey { return c.peer.SeenKey() }
+// SeenHostKey returns the host key and what fleet knows about it.
+func (c *Conn) SeenHostKey() hostkey.SeenKey { return c.peer.SeenHostKey() }

@@ -43,7 +43,7 @@ func server(t *testing.T, extra string) *loopback.Server {
 }
 
 type side struct {
-	params fleetssh.Params
+	params fleetssh.DialParams
 	pins   *hostkey.Store
 }
 
@@ -52,7 +52,7 @@ func operator(t *testing.T, s *loopback.Server) side { return operatorFor(t, s) 
 func operatorFor(t testing.TB, s *loopback.Server) side {
 	t.Helper()
 	pins := hostkey.OpenStore(t.TempDir())
-	return side{pins: pins, params: fleetssh.Params{
+	return side{pins: pins, params: fleetssh.DialParams{
 		Config: &sshconfig.Config{
 			Alias:           "box",
 			HostName:        "127.0.0.1",
@@ -80,7 +80,7 @@ func (o side) dial(t *testing.T) *fleetssh.Conn {
 func (o side) confirmed(t *testing.T) *fleetssh.Conn {
 	t.Helper()
 	c := o.dial(t)
-	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -89,11 +89,11 @@ func (o side) confirmed(t *testing.T) *fleetssh.Conn {
 func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	o := operator(t, server(t, ""))
 	c := o.dial(t)
-	if c.Pinned {
+	if c.WasPinned {
 		t.Fatal("a new key counts as pinned")
 	}
 
-	f, err := c.Facts(t.Context())
+	f, err := c.CollectFacts(t.Context())
 	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.CheckSupported() != nil {
 		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
@@ -102,23 +102,23 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	_, err1 := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	_, err2 := c.Upload(t.Context(), target, strings.NewReader("x"), 1, nil)
 	_, err3 := c.DialUnix(t.Context(), "/nonexistent")
-	_, err4 := c.OpenStream(t.Context(), hostshell.Script{Body: "cat"})
-	_, err5 := c.RunReadOnly(t.Context(), hostshell.Script{Body: "cat", Input: []byte("x")})
+	_, err4 := c.OpenScriptStream(t.Context(), hostshell.Script{Body: "cat"})
+	_, err5 := c.RunReadOnly(t.Context(), hostshell.Script{Body: "cat", InlineStdin: []byte("x")})
 
 	_, err6 := c.RunReadOnly(t.Context(), hostshell.Script{Body: "cat", Stdin: strings.NewReader("x")})
 	for i, err := range []error{err1, err2, err3, err4, err5, err6} {
-		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
 			t.Errorf("%d: err = %v", i+1, err)
 		}
 	}
 
-	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Run(t.Context(), hostshell.Script{Body: "true"}); err != nil {
 		t.Fatal(err)
 	}
-	if again := o.dial(t); !again.Pinned {
+	if again := o.dial(t); !again.WasPinned {
 		t.Error("a confirmed key is not pinned")
 	}
 }
@@ -140,7 +140,7 @@ func TestHostKeyIsReadDuringLaterKeyExchanges(t *testing.T) {
 			}
 			return
 		default:
-			if k := c.SeenKey(); k.Key == nil || !c.StillPinned() {
+			if k := c.SeenHostKey(); k.Key == nil || !c.IsHostKeyStillPinned() {
 				t.Fatal("the connection lost its host key")
 			}
 		}
@@ -151,11 +151,11 @@ func TestChangedKeyStopsConnection(t *testing.T) { // R2
 	s := server(t, "")
 	o := operator(t, s)
 	_, other := mustKey(t)
-	if err := o.pins.Set(t.Context(), hostkey.Server{Name: o.params.Config.HostKeyName()}, other, hostkey.ByPrompt); err != nil {
+	if err := o.pins.Set(t.Context(), hostkey.ServerID{Name: o.params.Config.KnownHostsName()}, other, hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	_, err := fleetssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, "host key changed: ") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey || !strings.Contains(f.Msg, "host key changed: ") {
 		t.Fatalf(`Dial: got %v, want a fault with exit fault.HostKey and message containing "host key changed: "`, err)
 	}
 }
@@ -196,9 +196,9 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 			err:  "why",
 		},
 		{name: "binary input comes back", s: hostshell.Script{Body: "cat", Stdin: bytes.NewReader(noise)}, want: string(noise)},
-		{name: "small input comes back", s: hostshell.Script{Body: "cat", Input: noise[:5000]}, want: string(noise[:5000])},
-		{name: "input that looks like an option", s: hostshell.Script{Body: "cat", Input: []byte("-----BEGIN")}, want: "-----BEGIN"},
-		{name: "small input not read", s: hostshell.Script{Body: "echo x; exit 3", Input: noise[:5000]}, want: "x\n", exit: 3, err: "exit status 3"},
+		{name: "small input comes back", s: hostshell.Script{Body: "cat", InlineStdin: noise[:5000]}, want: string(noise[:5000])},
+		{name: "input that looks like an option", s: hostshell.Script{Body: "cat", InlineStdin: []byte("-----BEGIN")}, want: "-----BEGIN"},
+		{name: "small input not read", s: hostshell.Script{Body: "echo x; exit 3", InlineStdin: noise[:5000]}, want: "x\n", exit: 3, err: "exit status 3"},
 		{name: "the shell goes on after exit", s: hostshell.Script{Body: "echo $$"}, want: "PID"},
 		{name: "and is the same one", s: hostshell.Script{Body: "echo $$"}, want: "PID"},
 		{name: "no input is empty", s: hostshell.Script{Body: "cat"}},
@@ -219,14 +219,14 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 				tc.want = pid
 			}
 			if string(r.Stdout) != tc.want || r.ExitCode != tc.exit || tc.exit != 0 && r.Err().Error() != tc.err {
-				t.Errorf("stdout %.80q, exit %d, stderr %q", r.Stdout, r.ExitCode, r.Stderr)
+				t.Errorf("stdout %.80q, exit %d, stderr %q", r.Stdout, r.ExitCode, r.StderrTail)
 			}
 		})
 	}
 
 	r, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 100000 /dev/zero", MaxStdout: 1000})
-	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.ExitCode != 0 {
-		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.Truncated, err)
+	if err != nil || len(r.Stdout) != 1000 || !r.StdoutTruncated || r.ExitCode != 0 {
+		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.StdoutTruncated, err)
 	}
 
 	if _, err := c.Run(t.Context(), hostshell.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil ||
@@ -256,7 +256,7 @@ func TestScriptsWithForcedCommandsAndNoise(t *testing.T) {
 				t.Fatal(err)
 			}
 			c := operator(t, server(t, "ForceCommand "+file)).confirmed(t)
-			r, err := c.Run(t.Context(), hostshell.Script{Body: "cat; exit 5", Input: []byte("x\ny")})
+			r, err := c.Run(t.Context(), hostshell.Script{Body: "cat; exit 5", InlineStdin: []byte("x\ny")})
 			if err != nil || string(r.Stdout) != "x\ny" || r.ExitCode != 5 {
 				t.Fatalf(`Run: got %+v, error %v; want "x\ny" and exit 5`, r, err)
 			}
@@ -346,7 +346,7 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	stream, err := c.OpenStream(t.Context(), hostshell.Script{Body: "exec cat"})
+	stream, err := c.OpenScriptStream(t.Context(), hostshell.Script{Body: "exec cat"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -396,7 +396,7 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 		c.change(&conf)
 		p.Config = &conf
 		_, err := fleetssh.Dial(t.Context(), p)
-		if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, c.words) {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, c.words) {
 			t.Errorf("%s: Dial: got %v, want a fault with exit fault.Unreachable and message containing %q", name, err, c.words)
 		}
 	}
@@ -408,7 +408,7 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 
-	if _, err := fleetssh.Dial(ctx, p); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
+	if _, err := fleetssh.Dial(ctx, p); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Errorf("silent port: %v", err)
 	}
 }

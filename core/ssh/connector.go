@@ -21,63 +21,63 @@ type Connector struct {
 	Pins     *hostkey.Store
 	// StartTransport starts the named transport plugin. "th" serves the plugin's callbacks.
 	StartTransport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
-	// Refusals keeps a command from repeating a login that a jump host has refused.
-	Refusals CommandRefusals
-	// AgentQueues lets parallel logins wait for each other at an ssh-agent. It can be nil.
-	AgentQueues *AgentQueues
-	// Prompts relays the questions of a proxy command.
-	Prompts ProxyPrompts
+	// LoginRefusals keeps a command from repeating a login that a jump host has refused.
+	LoginRefusals CommandRefusals
+	// SSHAgentQueues lets parallel logins wait for each other at an ssh-agent. It can be nil.
+	SSHAgentQueues *SSHAgentQueues
+	// ProxyPrompts relays the questions of a proxy command.
+	ProxyPrompts ProxyPrompts
 	// AskHostKey asks the person whether a host key is correct. It is nil in non-interactive runs.
 	AskHostKey func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
-	// OnJumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	// OnJumpHostKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
-	OnJumpKey func(seen hostkey.SeenKey, by string, err error)
+	OnJumpHostKey func(seen hostkey.SeenKey, by string, err error)
 	// Notef receives the messages that a person sees under -v.
 	Notef func(format string, args ...any)
-	// Output receives the standard error of programs that carry the connection, such as a
+	// ProxyAndBannerOutput receives the standard error of programs that carry the connection, such as a
 	// ProxyCommand, and the banners of logins that stall or fail. It must escape them.
-	Output io.Writer
-	// Banners selects among those banners.
-	Banners sshconfig.BannerPolicy
+	ProxyAndBannerOutput io.Writer
+	// BannerPolicy selects among those banners.
+	BannerPolicy sshconfig.BannerPolicy
 }
 
-// Confirmation holds the options for confirming new host keys. It applies to the target and to all jump
+// HostKeyOptions holds the options for confirming new host keys. It applies to the target and to all jump
 // hosts.
-type Confirmation struct {
-	Fingerprints []hostkey.Fingerprint
-	Trust        string // "" | known_hosts | cert-authority
+type HostKeyOptions struct {
+	Fingerprints []hostkey.FingerprintArg
+	TrustSource  string // "" | known_hosts | cert-authority
 	// If SkipPinning is true, a confirmed key is accepted only for this connection, and no pin is
 	// stored.
 	SkipPinning bool
 	// If ReplacePin is true, the target's pin is ignored, because the person is about to replace it.
 	// The keys of jump hosts are still compared with their pins.
 	ReplacePin bool
-	// RetryCommand returns the current command line with another --fingerprint. If it is nil, hints suggest `fleet trust`
+	// CommandWithFingerprint returns the current command line with another --fingerprint. If it is nil, hints suggest `fleet trust`
 	// instead.
-	RetryCommand func(fingerprint string) string
+	CommandWithFingerprint func(fingerprint string) string
 
-	hostKeyOnly bool // only fetch the host key, without logging in (see Connector.FetchHostKey)
+	stopAtHostKey bool // only fetch the host key, without logging in (see Connector.FetchHostKey)
 }
 
 // confirmCommand returns the command with which the person can confirm a host key.
-func (c *Confirmation) confirmCommand(seen hostkey.SeenKey) string {
-	if c.RetryCommand == nil {
+func (c *HostKeyOptions) confirmCommand(seen hostkey.SeenKey) string {
+	if c.CommandWithFingerprint == nil {
 		return trustCommand(seen)
 	}
-	return c.RetryCommand(seen.FingerprintFlagValue())
+	return c.CommandWithFingerprint(seen.FingerprintFlagValue())
 }
 
 // Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's key must be
 // pinned, or confirmed with the options in c (R2). If c is nil, every jump host's key must already be pinned. The
 // target is different: Connect succeeds even if its key is new, and the caller must then confirm that key with
 // DecideHostKey.
-func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Flags, c *Confirmation) (*Conn, error) {
-	chain, err := k.Resolver.Chain(ctx, host, flags)
+func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Flags, c *HostKeyOptions) (*Conn, error) {
+	chain, err := k.Resolver.ResolveChain(ctx, host, flags)
 	if err != nil {
 		return nil, err
 	}
 	for _, hop := range chain.Hops() {
-		for _, line := range hop.Explain() {
+		for _, line := range hop.VerboseLines() {
 			k.Notef("%s", line)
 		}
 	}
@@ -85,34 +85,34 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 }
 
 // ConnectChain is like Connect, but its destination is already resolved.
-func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
-	output := &bannerFilter{out: cmp.Or(k.Output, io.Discard), mode: k.Banners}
+func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *HostKeyOptions) (*Conn, error) {
+	output := &bannerFilter{out: cmp.Or(k.ProxyAndBannerOutput, io.Discard), policy: k.BannerPolicy}
 	conn, err := k.dialChain(ctx, chain, c, output)
-	output.finish(err != nil && !errors.Is(err, context.Canceled) && !errors.As(err, new(hostKeySeenError)))
+	output.showHeldIfFailed(err != nil && !errors.Is(err, context.Canceled) && !errors.As(err, new(hostKeySeenError)))
 	return conn, err
 }
 
-func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation, output io.Writer) (*Conn, error) {
-	route := &Route{Chain: chain, Pins: k.Pins, StartTransport: k.StartTransport, Refusals: k.Refusals, OnJumpKey: k.OnJumpKey, Notef: k.Notef, Output: output}
-	route.Prompts = k.Prompts
-	route.agentQueues = k.AgentQueues
+func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *HostKeyOptions, output io.Writer) (*Conn, error) {
+	route := &Route{Chain: chain, Pins: k.Pins, StartTransport: k.StartTransport, LoginRefusals: k.LoginRefusals, OnJumpHostKey: k.OnJumpHostKey, Notef: k.Notef, ProxyOutput: output}
+	route.ProxyPrompts = k.ProxyPrompts
+	route.sshAgentQueues = k.SSHAgentQueues
 	hostKeyIDs := HostKeyIDs(chain)
-	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, JumpChain: hostKeyIDs[len(hostKeyIDs)-1].Chain,
+	params := DialParams{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, JumpChain: hostKeyIDs[len(hostKeyIDs)-1].JumpChain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
-	params.Output = output
-	params.agentQueues = k.AgentQueues
+	params.BannerOutput = output
+	params.sshAgentQueues = k.SSHAgentQueues
 	params.pkcs11Provider = chain.PKCS11Providers[chain.Target.Alias]
-	if n := len(chain.Args); n > 0 {
-		params.TrustArgs = chain.Args[n-1]
+	if n := len(chain.TrustArgsByHop); n > 0 {
+		params.TrustCommandArgs = chain.TrustArgsByHop[n-1]
 	}
 
 	if c != nil {
-		if err := c.checkHops(chain); err != nil {
+		if err := c.checkFingerprintHops(chain); err != nil {
 			return nil, err
 		}
 		route.SkipPinning = c.SkipPinning
-		route.DecideHostKey = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.DecideHostKey(ctx, seen, *c) }
-		params.IgnorePins, params.hostKeyOnly = c.ReplacePin, c.hostKeyOnly
+		route.DecideJumpHostKey = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.DecideHostKey(ctx, seen, *c) }
+		params.IgnorePins, params.stopAtHostKey = c.ReplacePin, c.stopAtHostKey
 	}
 
 	params.DialTimeout = route.DialTimeout()
@@ -120,39 +120,39 @@ func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Co
 		return Dial(ctx, params)
 	}
 
-	search := &keySearch{fingerprints: c.Fingerprints, servers: map[hostkey.Server]searchState{}}
-	route.keySearch, params.keySearch = search, search
-	jumps := &jumpKeyReporter{report: k.OnJumpKey}
-	if k.OnJumpKey != nil {
-		route.OnJumpKey = jumps.add
+	search := &fingerprintSearch{fingerprints: c.Fingerprints, stateByServer: map[hostkey.ServerID]searchState{}}
+	route.fingerprintSearch, params.fingerprintSearch = search, search
+	jumps := &jumpKeyReporter{report: k.OnJumpHostKey}
+	if k.OnJumpHostKey != nil {
+		route.OnJumpHostKey = jumps.reportOnceOrDefer
 	}
 
-	conn, err := search.dial(ctx, func() (*Conn, error) { return Dial(ctx, params) })
-	jumps.finish(err)
+	conn, err := search.dialUntilMatch(ctx, func() (*Conn, error) { return Dial(ctx, params) })
+	jumps.reportRefusedKey(err)
 	return conn, err
 }
 
-// checkHops rejects a --fingerprint value that names neither the target nor one of its jump hosts.
-func (c *Confirmation) checkHops(chain *sshconfig.Chain) error {
+// checkFingerprintHops rejects a --fingerprint value that names neither the target nor one of its jump hosts.
+func (c *HostKeyOptions) checkFingerprintHops(chain *sshconfig.Chain) error {
 	var hops [][]string
 	for _, hop := range chain.Hops() {
-		hops = append(hops, hostNames(hop))
+		hops = append(hops, fingerprintHopNames(hop))
 	}
-	return hostkey.CheckHops(c.Fingerprints, hops)
+	return hostkey.CheckFingerprintHops(c.Fingerprints, hops)
 }
 
 // DecideHostKey decides whether to accept a key that is not pinned yet. The key can be confirmed by a
 // fingerprint on the command line, by evidence that the person accepts with --trust, or by the
 // person's answer to a question. DecideHostKey returns which of these confirmed the key, or an error if
 // none did (R2).
-func (k *Connector) DecideHostKey(ctx context.Context, seen hostkey.SeenKey, c Confirmation) (by string, err error) {
+func (k *Connector) DecideHostKey(ctx context.Context, seen hostkey.SeenKey, c HostKeyOptions) (by string, err error) {
 	if same, err := hostkey.CompareFingerprints(c.Fingerprints, seen); same || err != nil {
 		return hostkey.ByFingerprint, err
 	}
-	if c.Trust == hostkey.ByUnchanged && seen.PinnedOnOtherRoute {
-		return hostkey.ByUnchanged, nil
+	if c.TrustSource == hostkey.ByOtherRoutePin && seen.PinnedOnOtherRoute {
+		return hostkey.ByOtherRoutePin, nil
 	}
-	if c.Trust != "" && c.Trust != hostkey.ByUnchanged { // a new jump host still needs the person
+	if c.TrustSource != "" && c.TrustSource != hostkey.ByOtherRoutePin { // a new jump host still needs the person
 		return acceptByEvidence(seen, c)
 	}
 
@@ -167,10 +167,10 @@ func (k *Connector) DecideHostKey(ctx context.Context, seen hostkey.SeenKey, c C
 		return "", fault.New(fault.HostKey, "host_key_unknown", "host key of %s was not confirmed", seen.HostKeyID)
 	}
 
-	f := unconfirmedWithHint(seen, c.confirmCommand(seen))
-	for _, ev := range seen.Evidence {
+	f := unconfirmedErrorWithCommand(seen, c.confirmCommand(seen))
+	for _, ev := range seen.KnownHostsEvidence {
 		f.Hint += fmt.Sprintf("\n%s", ev)
-		if ev.Kind != hostkey.EvidenceOther {
+		if ev.Kind != hostkey.EvidenceDifferentKey {
 			f.Hint += fmt.Sprintf(": --trust %s accepts the key on that basis", ev.Kind)
 		}
 	}
@@ -179,21 +179,21 @@ func (k *Connector) DecideHostKey(ctx context.Context, seen hostkey.SeenKey, c C
 }
 
 // acceptByEvidence accepts a host key if the source named by --trust (known_hosts or cert-authority) confirms it.
-func acceptByEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
-	trust := c.Trust
+func acceptByEvidence(seen hostkey.SeenKey, c HostKeyOptions) (string, error) {
+	trust := c.TrustSource
 	if trust != hostkey.ByKnownHosts && trust != hostkey.ByCertAuthority {
 		return "", fault.Usagef("--trust must be known_hosts or cert-authority, not %q", trust)
 	}
 
-	for _, ev := range seen.Evidence {
-		if ev.Kind == hostkey.EvidenceOther {
+	for _, ev := range seen.KnownHostsEvidence {
+		if ev.Kind == hostkey.EvidenceDifferentKey {
 			return "", fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s (%s:%d)",
-				seen.HostKeyID, ev.Expected, hostkey.Describe(seen.Key), ev.File, ev.Line)
+				seen.HostKeyID, ev.ExpectedFingerprint, hostkey.Describe(seen.Key), ev.File, ev.Line)
 		}
 	}
 
-	hint := unconfirmedWithHint(seen, c.confirmCommand(seen)).Hint
-	for _, ev := range seen.Evidence {
+	hint := unconfirmedErrorWithCommand(seen, c.confirmCommand(seen)).Hint
+	for _, ev := range seen.KnownHostsEvidence {
 		if ev.Kind == trust {
 			return trust, nil
 		}

@@ -49,16 +49,16 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		"expired for authority": {known, hostkey.ByCertAuthority, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
 	} {
 		p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},
-			hostkey.Server{Name: "box"}, hostkey.OpenStore(dir), false, nil, t.Logf)
+			hostkey.ServerID{Name: "box"}, hostkey.OpenStore(dir), false, nil, t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		if err := p.CheckKey(c.key); err != nil {
+		if err := p.CheckHostKey(c.key); err != nil {
 			t.Fatal(err)
 		}
 
-		_, err = (&Connector{}).DecideHostKey(t.Context(), p.SeenKey(), Confirmation{Trust: c.trust})
+		_, err = (&Connector{}).DecideHostKey(t.Context(), p.SeenHostKey(), HostKeyOptions{TrustSource: c.trust})
 		if f := fault.Of(err); f == nil || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, c.why) || !strings.Contains(f.Hint, c.hint) {
 			t.Errorf(`%s: Decide: got %+v, want a fault with code "host_key_unknown", message containing %q and hint containing %q`, name, f, c.why, c.hint)
 		}
@@ -68,8 +68,8 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 	dir := t.TempDir() // a directory can be opened, but not read as a file
 	_, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
-		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
-	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
+		hostkey.ServerID{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
 		t.Errorf(`newPeer: got %+v, want a fault with exit fault.HostKey, message containing %q and hint containing "UserKnownHostsFile"`, f, dir)
 	}
 }
@@ -79,14 +79,14 @@ func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	host, _ := signers(t)
 	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
-		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
+		hostkey.ServerID{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	p.pins = []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}
 	var wg sync.WaitGroup
-	wg.Go(func() { p.CheckKey(host.PublicKey()) })
+	wg.Go(func() { p.CheckHostKey(host.PublicKey()) })
 	wg.Go(func() {
 		if _, err := p.HostKeyAlgorithms(); err == nil || strings.Contains(fault.Of(err).Hint, "SHA256:") {
 			t.Errorf(`HostKeyAlgorithms: got %+v, want an error with hint without "SHA256:"`, err)
@@ -98,7 +98,7 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 
 func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	old, _ := signers(t)
-	store, hostKeyID := hostkey.OpenStore(t.TempDir()), hostkey.Server{Name: "box"}
+	store, hostKeyID := hostkey.OpenStore(t.TempDir()), hostkey.ServerID{Name: "box"}
 	if err := store.Set(t.Context(), hostKeyID, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
 		t.Fatal(err)
 	}
@@ -108,10 +108,10 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 
-	p.TrustArgs = []string{"box", "-p", "22"}
+	p.TrustCommandArgs = []string{"box", "-p", "22"}
 	changed, _ := signers(t)
-	for _, err := range []error{p.CheckKey(changed.PublicKey()), p.noCommonAlgorithmError("no common algorithm")} {
-		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.HasSuffix(f.Hint, "\nfleet trust box -p 22 --trust cert-authority") {
+	for _, err := range []error{p.CheckHostKey(changed.PublicKey()), p.noCommonHostKeyTypeError("no common algorithm")} {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey || !strings.HasSuffix(f.Hint, "\nfleet trust box -p 22 --trust cert-authority") {
 			t.Errorf("changed key: got %+v, want a host key fault with a hint to trust the certificate authority", f)
 		}
 	}
@@ -119,7 +119,7 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 
 func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 	p := &Peer{Config: &sshconfig.Config{HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
-		pins: []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}, TrustArgs: []string{"box", "-i", "a key"}}
+		pins: []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}, TrustCommandArgs: []string{"box", "-i", "a key"}}
 	_, err := p.HostKeyAlgorithms()
 	f := fault.Of(err)
 	if f == nil || !strings.HasSuffix(f.Msg, "its pinned host key has the type ssh-ed25519, but HostKeyAlgorithms allows only rsa-sha2-512") ||
@@ -127,7 +127,7 @@ func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 		t.Errorf("%+v", f)
 	}
 
-	f = fault.Of(p.noCommonAlgorithmError("no common algorithm for host key; we offered: [ssh-ed25519]"))
+	f = fault.Of(p.noCommonHostKeyTypeError("no common algorithm for host key; we offered: [ssh-ed25519]"))
 	if !strings.HasSuffix(f.Msg, "no longer has a host key of the pinned type ssh-ed25519: no common algorithm for host key; we offered: [ssh-ed25519]") {
 		t.Errorf("noCommonAlgorithm: got %+v, want a message that names the pinned type", f)
 	}

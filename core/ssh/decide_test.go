@@ -37,20 +37,20 @@ func TestWhatConfirmsNewHostKey(t *testing.T) { // R2
 		"known_hosts":             {evidence: listed, trust: hostkey.ByKnownHosts},
 		"known_hosts, no --trust": {evidence: listed, want: unknown},
 		"known_hosts, conflict": {
-			evidence: append(listed, hostkey.Evidence{Kind: hostkey.EvidenceOther}),
+			evidence: append(listed, hostkey.Evidence{Kind: hostkey.EvidenceDifferentKey}),
 			trust:    hostkey.ByKnownHosts,
 			want:     "host_key_changed",
 		},
-		"unchanged":             {unchanged: true, trust: hostkey.ByUnchanged},
+		"unchanged":             {unchanged: true, trust: hostkey.ByOtherRoutePin},
 		"unchanged, no --trust": {unchanged: true, want: unknown},
-		"changed":               {trust: hostkey.ByUnchanged, want: unknown},
+		"changed":               {trust: hostkey.ByOtherRoutePin, want: unknown},
 	} {
 		k := new(Connector)
 		if c.answer != "" {
 			k.AskHostKey = func(context.Context, hostkey.SeenKey) (bool, error) { return c.answer == "yes", nil }
 		}
-		seen := hostkey.SeenKey{Key: numberedKey(1), Names: []string{"box"}, Evidence: c.evidence, PinnedOnOtherRoute: c.unchanged}
-		if _, err := k.DecideHostKey(t.Context(), seen, Confirmation{Trust: c.trust}); fault.CodeOf(err) != c.want {
+		seen := hostkey.SeenKey{Key: numberedKey(1), HopNames: []string{"box"}, KnownHostsEvidence: c.evidence, PinnedOnOtherRoute: c.unchanged}
+		if _, err := k.DecideHostKey(t.Context(), seen, HostKeyOptions{TrustSource: c.trust}); fault.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %q", name, err, c.want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 		Notef: t.Logf,
 	}
 
-	route.DecideHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
+	route.DecideJumpHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 	h, err := newTransportHost(route)
 	if err != nil {
 		t.Fatal(err)
@@ -80,20 +80,20 @@ func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 		{"jump-1", 1, true},
 		{"jump-2", 2, true},
 		{"jump-1", 2, false},
-		{targetID, 3, false},
+		{targetHopID, 3, false},
 	} {
 		if err := h.VerifyHostKey(t.Context(), c.hop, numberedKey(c.key).Marshal(), ""); (err == nil) != c.accepted {
 			t.Errorf("step %d: got %v", i, err)
 		}
 	}
 
-	h.dir = port.SocketDir(t)
+	h.socketDir = port.SocketDir(t)
 	path, err := h.AgentSocket(t.Context(), "jump-1")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	h.close()
+	h.endDial()
 	if _, err := h.AgentSocket(t.Context(), "jump-2"); !errors.Is(err, sdk.ErrDenied) {
 		t.Errorf("after the dial: got %v", err)
 	}

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 )
 
-// ParseForeignKey returns the public key of an OpenSSH key file, private or public, whose key type fleet does not implement,
+// ParseUnsupportedKey returns the public key of an OpenSSH key file, private or public, whose key type fleet does not implement,
 // such as ML-DSA. It returns nil for any other file. The result cannot verify signatures, but it identifies the key in an
 // ssh-agent.
-func ParseForeignKey(text []byte) ssh.PublicKey {
+func ParseUnsupportedKey(text []byte) ssh.PublicKey {
 	var blob []byte
 	if block, _ := pem.Decode(text); block != nil {
 		var header struct { // see PROTOCOL.key of OpenSSH; this part is never encrypted

@@ -42,7 +42,7 @@ func TestForeignKeyWorksThroughAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		a := &auth{config: &sshconfig.Config{}, notef: t.Logf, files: map[string]keyFile{}}
+		a := &loginKeyLoader{config: &sshconfig.Config{}, notef: t.Logf, keyFileCache: map[string]cachedKeyFile{}}
 		signer := a.signerForFile(path, nil)
 		if said := strings.Join(a.skipReasons, "\n"); signer != nil || !strings.Contains(said, "ssh-add") || !strings.Contains(said, key.Type()) {
 			t.Errorf("%s: got %q, want the type and ssh-add", name, said)
@@ -59,7 +59,7 @@ func FuzzParseForeignKey(f *testing.F) {
 	f.Add(files["id.pub"])
 	f.Add([]byte("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if key := ParseForeignKey(text); key != nil && key.Type() == ssh.KeyAlgoED25519 {
+		if key := ParseUnsupportedKey(text); key != nil && key.Type() == ssh.KeyAlgoED25519 {
 			t.Error("a supported key counts as foreign")
 		}
 	})

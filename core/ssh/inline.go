@@ -9,25 +9,25 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// runInline is like Run, but puts the first script of a connection into the command line of its shell. That saves a round
+// runInCommandLine is like Run, but puts the first script of a connection into the command line of its shell. That saves a round
 // trip, and the process that reads the script.
 //
 // Other accounts can see a command line, so the script must have no secret. It must be safe to repeat, have no input, and
 // set Timeout and MaxStdout. Its body must follow the rules of shellCommand.
-func (c *Conn) runInline(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
+func (c *Conn) runInCommandLine(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	if !c.sessions.isEmpty() || slices.ContainsFunc(s.Args, needsQuotes) {
 		return c.Run(ctx, s)
 	}
-	if err := c.checkConfirmed(); err != nil {
+	if err := c.checkHostKeyConfirmed(); err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
-	end := newMark()
-	sh, err := c.openShellWith(ctx, inlineScript(s, end))
+	end := newRandomMarker()
+	sh, err := c.openShellWithCommands(ctx, inlineScript(s, end))
 	if err != nil && !c.sessions.isEmpty() { // another script has taken the server's only session
 		return c.Run(ctx, s)
 	}
@@ -45,7 +45,7 @@ func (c *Conn) runInline(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	}
 
 	if stop() {
-		c.putShell(sh)
+		c.keepIdleOrClose(sh)
 	}
 
 	return r, nil

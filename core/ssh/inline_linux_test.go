@@ -24,12 +24,12 @@ func TestLoginTravelsInCommandLineUnlessPathNeedsQuotes(t *testing.T) { // R32
 		}
 
 		c := operator(t, s).confirmed(t)
-		token, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: data}, "", t.Logf).LoginToken(t.Context())
+		token, err := fleetssh.NewAgentdDialer(c, agentpath.Dirs{Data: data, Runtime: data}, "", t.Logf).MintLoginEnvToken(t.Context())
 		if err != nil || token.Reveal() != want {
 			t.Errorf("%s: got %q and %v, want %s", name, token.Reveal(), err, want)
 		}
 
-		if out, err := c.RunOK(t.Context(), hostshell.Script{Body: "echo next"}); err != nil || string(out) != "next\n" {
+		if out, err := c.RunForOutput(t.Context(), hostshell.Script{Body: "echo next"}); err != nil || string(out) != "next\n" {
 			t.Errorf("%s: the next script gives %q and %v", name, out, err)
 		}
 	}

@@ -74,15 +74,15 @@ func TestSignalDuringReadEndsLogin(t *testing.T) {
 				interruptRead(t, path+file.suffix)
 				file.configure(config, path)
 
-				conn, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins,
+				conn, err := fleetssh.Dial(t.Context(), fleetssh.DialParams{Config: w.route.Chain.Target, Pins: w.pins,
 					Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return w.route.Dial(ctx) }})
 				if err == nil {
 					conn.Close()
 					t.Fatal("the login went on after the signal")
 				}
 
-				if f := fault.Of(err); f.Exit != fault.Interrupted {
-					t.Errorf("exit %d, want %d: %v", f.Exit, fault.Interrupted, err)
+				if f := fault.Of(err); f.ExitStatus != fault.Interrupted {
+					t.Errorf("exit %d, want %d: %v", f.ExitStatus, fault.Interrupted, err)
 				}
 			})
 		}

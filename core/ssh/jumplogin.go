@@ -34,40 +34,40 @@ func (l jumpLogin) digest() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), err
 }
 
-// assignLoginIDs sets hop.loginID and hop.accountID of each jump host.
-func (h *transportHost) assignLoginIDs() error {
+// computeHopDigests sets hop.sharedLoginDigest and hop.refusalCacheKey of each jump host.
+func (h *transportHost) computeHopDigests() error {
 	chain := h.route.Chain
 	var before hop
-	for _, one := range h.hops {
+	for _, one := range h.jumpHosts {
 		algorithms, _ := one.peer.HostKeyAlgorithms() // the transport gets the error when it asks for them
-		login := jumpLogin{Before: before.loginID, Config: one.conf, Environ: chain.Environ, Dir: chain.Dir, Pins: one.peer.pins, Algorithms: algorithms}
-		account := jumpLogin{Before: before.accountID, Config: one.conf}
+		login := jumpLogin{Before: before.sharedLoginDigest, Config: one.conf, Environ: chain.ProxyEnviron, Dir: chain.ProxyDir, Pins: one.peer.pins, Algorithms: algorithms}
+		account := jumpLogin{Before: before.refusalCacheKey, Config: one.conf}
 		var loginErr, accountErr error
-		one.loginID, loginErr = login.digest()
-		one.accountID, accountErr = account.digest()
+		one.sharedLoginDigest, loginErr = login.digest()
+		one.refusalCacheKey, accountErr = account.digest()
 		if err := errors.Join(loginErr, accountErr); err != nil {
 			return err
 		}
-		before.loginID, before.accountID = one.loginID, one.accountID
+		before.sharedLoginDigest, before.refusalCacheKey = one.sharedLoginDigest, one.refusalCacheKey
 	}
 
 	return nil
 }
 
-// refusalTTL is how long a command does not try a jump host again after a refusal. With its defaults, fail2ban bans
+// jumpRefusalTTL is how long a command does not try a jump host again after a refusal. With its defaults, fail2ban bans
 // an address after five failures in ten minutes.
-const refusalTTL = 3 * time.Minute
+const jumpRefusalTTL = 3 * time.Minute
 
 // RefusalCache remembers the jump hosts that have refused a command's login, or whose host key has changed. The command's
 // other connections then fail with the same code and hint, without contacting the jump host. The next command tries again,
 // because the person may have removed the cause. The zero value is ready to use.
 type RefusalCache struct {
-	mu            sync.Mutex
-	recent        map[refusalKey]refusal
-	turnByCommand map[string]chan struct{} // by command; closed when the turn ends
+	mu                  sync.Mutex
+	refusals            map[refusalKey]refusal
+	promptTurnByCommand map[string]chan struct{} // closed when the turn ends
 }
 
-type refusalKey struct{ command, account string }
+type refusalKey struct{ commandID, loginKey string }
 
 type refusal struct {
 	err       fault.Error
@@ -79,8 +79,8 @@ func (r refusal) expired() bool { return time.Since(r.refusedAt) > r.ttl }
 
 // CommandRefusals is one command's part of RefusalCache. The zero value remembers nothing.
 type CommandRefusals struct {
-	cache   *RefusalCache
-	command string
+	cache     *RefusalCache
+	commandID string
 }
 
 // ForCommand returns the refusals of a command. If the command's ID is empty, nothing is remembered.
@@ -91,7 +91,9 @@ func (r *RefusalCache) ForCommand(command string) CommandRefusals {
 	return CommandRefusals{r, command}
 }
 
-func (c CommandRefusals) rememberHop(one *hop, err error) { c.remember(one.accountID, err, refusalTTL) }
+func (c CommandRefusals) rememberHop(one *hop, err error) {
+	c.remember(one.refusalCacheKey, err, jumpRefusalTTL)
+}
 
 func (c CommandRefusals) remember(account string, err error, ttl time.Duration) {
 	r := c.cache
@@ -102,14 +104,14 @@ func (c CommandRefusals) remember(account string, err error, ttl time.Duration) 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	maps.DeleteFunc(r.recent, func(_ refusalKey, old refusal) bool { return old.expired() })
-	if r.recent == nil {
-		r.recent = map[refusalKey]refusal{}
+	maps.DeleteFunc(r.refusals, func(_ refusalKey, old refusal) bool { return old.expired() })
+	if r.refusals == nil {
+		r.refusals = map[refusalKey]refusal{}
 	}
 
-	key := refusalKey{c.command, account}
-	if _, known := r.recent[key]; !known {
-		r.recent[key] = refusal{*fault.Of(err), time.Now(), ttl}
+	key := refusalKey{c.commandID, account}
+	if _, known := r.refusals[key]; !known {
+		r.refusals[key] = refusal{*fault.Of(err), time.Now(), ttl}
 	}
 }
 
@@ -120,34 +122,34 @@ func (c CommandRefusals) find(account string) *fault.Error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last, known := r.recent[refusalKey{c.command, account}]
+	last, known := r.refusals[refusalKey{c.commandID, account}]
 	if !known || last.expired() {
 		return nil
 	}
 	return &last.err
 }
 
-// findHop returns the remembered error of a jump host, or nil.
-func (c CommandRefusals) findHop(one *hop) error {
-	last := c.find(one.accountID)
+// errorForHop returns the remembered error of a jump host, or nil.
+func (c CommandRefusals) errorForHop(one *hop) error {
+	last := c.find(one.refusalCacheKey)
 	if last == nil {
 		return nil
 	}
 	cause := strings.TrimPrefix(last.Msg, fmt.Sprintf("cannot log in to %s: ", one.conf))
 	cause = strings.TrimPrefix(cause, one.String()+": ")
-	return fault.New(last.Exit, last.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.Hint)
+	return fault.New(last.ExitStatus, last.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.Hint)
 }
 
-// takeTurn waits until no other login of the command has an answer that a server may still reject (see proxyLogin).
-func (c CommandRefusals) takeTurn(ctx context.Context) (end func(), err error) {
+// awaitPromptTurn waits until no other login of the command has an answer that a server may still reject (see proxyLogin).
+func (c CommandRefusals) awaitPromptTurn(ctx context.Context) (end func(), err error) {
 	r := c.cache
 	if r == nil {
 		return func() {}, nil
 	}
 
 	r.mu.Lock()
-	for r.turnByCommand[c.command] != nil {
-		other := r.turnByCommand[c.command]
+	for r.promptTurnByCommand[c.commandID] != nil {
+		other := r.promptTurnByCommand[c.commandID]
 		r.mu.Unlock()
 		select {
 		case <-other:
@@ -158,14 +160,14 @@ func (c CommandRefusals) takeTurn(ctx context.Context) (end func(), err error) {
 	}
 	defer r.mu.Unlock()
 
-	if r.turnByCommand == nil {
-		r.turnByCommand = map[string]chan struct{}{}
+	if r.promptTurnByCommand == nil {
+		r.promptTurnByCommand = map[string]chan struct{}{}
 	}
-	r.turnByCommand[c.command] = make(chan struct{})
+	r.promptTurnByCommand[c.commandID] = make(chan struct{})
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		close(r.turnByCommand[c.command])
-		delete(r.turnByCommand, c.command)
+		close(r.promptTurnByCommand[c.commandID])
+		delete(r.promptTurnByCommand, c.commandID)
 	}, nil
 }

@@ -81,7 +81,7 @@ func TestCommandDoesNotRepeatRefusedLogin(t *testing.T) {
 	}
 
 	for i, command := range []string{"first", "second"} {
-		w.route.Refusals = refusals.ForCommand(command)
+		w.route.LoginRefusals = refusals.ForCommand(command)
 		var dials sync.WaitGroup
 		for range 8 {
 			dials.Go(mustBeRefused)

@@ -13,9 +13,9 @@ type hostKeySeenError struct{ peer *Peer }
 func (hostKeySeenError) Error() string { return "the connection was opened only to read the host key" }
 
 // FetchHostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host key. It
-// logs in to the jump hosts, but not to the target. The caller can pin the key with DecideHostKey and Peer.ConfirmHostKey.
-func (k *Connector) FetchHostKey(ctx context.Context, host string, flags sshconfig.Flags, c Confirmation) (*Peer, error) {
-	c.hostKeyOnly = true
+// logs in to the jump hosts, but not to the target. The caller can pin the key with DecideHostKey and Peer.PinHostKey.
+func (k *Connector) FetchHostKey(ctx context.Context, host string, flags sshconfig.Flags, c HostKeyOptions) (*Peer, error) {
+	c.stopAtHostKey = true
 	_, err := k.Connect(ctx, host, flags, &c)
 	if seen := (hostKeySeenError{}); errors.As(err, &seen) {
 		return seen.peer, nil

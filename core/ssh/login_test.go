@@ -88,7 +88,7 @@ func TestConfiguredKeyComesBeforeAgentKeys(t *testing.T) {
 		c.IdentityAgent, c.IdentityFiles, c.IdentityFileSet = agentOf(t, 8), nil, false
 	})
 	_, err := fleetssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || f.Code != "auth_failed" ||
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || f.Code != "auth_failed" ||
 		!strings.Contains(f.Msg, "Too many authentication failures") || !strings.Contains(f.Hint, "IdentitiesOnly") {
 		t.Errorf("%v", err)
 	}
@@ -292,7 +292,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 		p.Config = conf
 		_, err := fleetssh.Dial(t.Context(), p)
 		f := fault.Of(err)
-		if f == nil || f.Exit != fault.Unreachable || f.Code != "auth_failed" {
+		if f == nil || f.ExitStatus != fault.Unreachable || f.Code != "auth_failed" {
 			t.Errorf(`%s: Dial: got %v, want a fault with exit fault.Unreachable and code "auth_failed"`, what, err)
 			continue
 		}
@@ -420,7 +420,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 	}
 
 	entries, err := o.pins.List()
-	if err != nil || len(entries) != 1 || len(entries[0].Keys) != 1 || entries[0].Keys[0].Type != ssh.KeyAlgoED25519 {
+	if err != nil || len(entries) != 1 || len(entries[0].PinnedKeys) != 1 || entries[0].PinnedKeys[0].Type != ssh.KeyAlgoED25519 {
 		t.Errorf("List: got entries %+v, error %v; want one entry with only the ed25519 key", entries, err)
 	}
 }

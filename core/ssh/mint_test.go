@@ -57,7 +57,7 @@ func TestTokenAndIdentityTakeOneRoundTrip(t *testing.T) { // R5
 	dir := t.TempDir()
 	served := serveMint(t, dir, 2,
 		"HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"machine\":\"m_1\"}HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}")
-	tok, id, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
+	tok, id, err := fleetssh.NewAgentdDialer(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
 	if err := errors.Join(err, <-served); err != nil || tok.Reveal() != "t" || id.Machine != "m_1" {
 		t.Errorf("MintAndIdentify: got %+v, error %v; want the token and machine m_1", id, err)
 	}
@@ -73,7 +73,7 @@ func TestRefusedTokenIsAnError(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		serveMint(t, dir, 1, answer)
-		_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintToken(t.Context(), "")
+		_, err := fleetssh.NewAgentdDialer(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintToken(t.Context(), "")
 		if f := fault.Of(err); f == nil || f.Code != code {
 			t.Errorf("%q: %v, want %s", answer, err, code)
 		}

@@ -17,36 +17,36 @@ import (
 )
 
 // Peer makes the decisions about one SSH server: which host key algorithms to offer, whether to accept the
-// host key, and which keys to log in with. The target and each jump host have their own Peer. Call CheckKey
-// before ConfirmHostKey, which pins the key that was checked last. HostKeyAlgorithms, LoginKeys and Close are safe for
+// host key, and which keys to log in with. The target and each jump host have their own Peer. Call CheckHostKey
+// before PinHostKey, which pins the key that was checked last. HostKeyAlgorithms, LoginKeys and Close are safe for
 // concurrent use, because a transport plugin can trigger them at any time. The other methods are not.
 type Peer struct {
-	Config     *sshconfig.Config
-	HostKeyID  hostkey.Server
-	TrustArgs  []string // the arguments that select this server in a `fleet trust` command
-	IsJumpHost bool     // the server is a jump host
-	HostKey    ssh.PublicKey
-	Pinned     bool
-	Evidence   []hostkey.Evidence
+	Config             *sshconfig.Config
+	HostKeyID          hostkey.ServerID
+	TrustCommandArgs   []string // the arguments that select this server in a `fleet trust` command
+	IsJumpHost         bool     // the server is a jump host
+	HostKey            ssh.PublicKey
+	WasPinned          bool
+	KnownHostsEvidence []hostkey.Evidence
 
-	keySearch       *keySearch // nil if the person gave no fingerprint
-	store           *hostkey.Store
-	pins            []hostkey.Pin
-	knownHostsLines []hostkey.KnownHostsLine
-	auth            *auth
+	fingerprintSearch *fingerprintSearch // nil if the person gave no fingerprint
+	pinStore          *hostkey.Store
+	pins              []hostkey.Pin
+	knownHostsLines   []hostkey.KnownHostsLine
+	keyLoader         *loginKeyLoader
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func newPeer(c *sshconfig.Config, hostKeyID hostkey.Server, store *hostkey.Store, ignorePins bool, agents *AgentQueues, notef func(string, ...any)) (*Peer, error) {
-	p := &Peer{Config: c, HostKeyID: hostKeyID, store: store, auth: &auth{config: c, notef: notef}}
-	p.auth.waiter.queue = agents.forSocket(c.IdentityAgent)
-	if err := checkPublicKeyAllowed(c); err != nil {
+func newPeer(c *sshconfig.Config, hostKeyID hostkey.ServerID, store *hostkey.Store, ignorePins bool, agents *SSHAgentQueues, notef func(string, ...any)) (*Peer, error) {
+	p := &Peer{Config: c, HostKeyID: hostKeyID, pinStore: store, keyLoader: &loginKeyLoader{config: c, notef: notef}}
+	p.keyLoader.agentWaiter.queue = agents.forSocket(c.IdentityAgent)
+	if err := checkPubkeyAuthAllowed(c); err != nil {
 		return nil, err
 	}
 
 	var err error
 	if !ignorePins {
-		if p.pins, err = store.Pins(hostKeyID); err != nil {
+		if p.pins, err = store.OwnAndTeamPins(hostKeyID); err != nil {
 			return nil, err
 		}
 	}
@@ -61,7 +61,7 @@ func newPeer(c *sshconfig.Config, hostKeyID hostkey.Server, store *hostkey.Store
 // HostKeyAlgorithms returns the host key algorithms to offer. If the server has pinned keys, it returns their
 // algorithms (R2), or the certificate variants if the configuration allows only certificates. If the server has no
 // pinned keys, known_hosts determines the order. The result never includes an algorithm that the configuration
-// excludes. HostKeyAlgorithms is safe to call concurrently with CheckKey.
+// excludes. HostKeyAlgorithms is safe to call concurrently with CheckHostKey.
 func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	var configured []string
 	if p.Config.HostKeyAlgorithms != nil {
@@ -72,8 +72,8 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 		}
 	}
 
-	if tried := p.keySearch.triedAlgorithms(p.HostKeyID, len(p.pins) > 0); len(tried) > 0 {
-		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.knownHostsLines), func(a string) bool { return slices.Contains(tried, a) })
+	if tried := p.fingerprintSearch.triedAlgorithms(p.HostKeyID, len(p.pins) > 0); len(tried) > 0 {
+		rest := slices.DeleteFunc(hostkey.AlgorithmsForUnpinnedHost(configured, p.knownHostsLines), func(a string) bool { return slices.Contains(tried, a) })
 		if len(rest) == 0 {
 			return nil, errors.New("no other type of host key is allowed")
 		}
@@ -81,10 +81,10 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	}
 
 	if len(p.pins) == 0 {
-		return hostkey.AlgorithmsWithoutPin(configured, p.knownHostsLines), nil
+		return hostkey.AlgorithmsForUnpinnedHost(configured, p.knownHostsLines), nil
 	}
 
-	pinned := hostkey.Algorithms(p.pins)
+	pinned := hostkey.AlgorithmsOfPins(p.pins)
 	if configured == nil {
 		return pinned, nil
 	}
@@ -102,12 +102,12 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	}
 
 	return nil, fault.New(fault.HostKey, "host_key_type", "cannot connect to %s: its pinned host key has the type %s, but HostKeyAlgorithms allows only %s",
-		p.Config, p.pinnedTypes(), strings.Join(p.Config.HostKeyAlgorithms, ",")).
+		p.Config, p.describePinnedKeyTypes(), strings.Join(p.Config.HostKeyAlgorithms, ",")).
 		WithHint("add %s to HostKeyAlgorithms, or pin a key of an allowed type:\n%s",
-			pinned[0], trustCommand(hostkey.SeenKey{Host: p.Config.String(), TrustArgs: p.TrustArgs}))
+			pinned[0], trustCommand(hostkey.SeenKey{DisplayAddress: p.Config.String(), TrustCommandArgs: p.TrustCommandArgs}))
 }
 
-func (p *Peer) pinnedTypes() string {
+func (p *Peer) describePinnedKeyTypes() string {
 	var types []string
 	for _, pin := range p.pins {
 		types = append(types, pin.Type)
@@ -115,21 +115,21 @@ func (p *Peer) pinnedTypes() string {
 	return strings.Join(types, " or ")
 }
 
-// noCommonAlgorithmError builds the error to return when the server supports none of the offered host key types.
+// noCommonHostKeyTypeError builds the error to return when the server supports none of the offered host key types.
 // "text" is the SSH library's error message.
-func (p *Peer) noCommonAlgorithmError(text string) error {
+func (p *Peer) noCommonHostKeyTypeError(text string) error {
 	if len(p.pins) == 0 {
 		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.HostKeyID, text).
 			WithHint("add one of the server's host key types to HostKeyAlgorithms")
 	}
-	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.HostKeyID, p.pinnedTypes(), text).
+	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.HostKeyID, p.describePinnedKeyTypes(), text).
 		WithHint("%s", p.repinHint())
 }
 
-// CheckKey checks the host key that the server presented. It returns an error if the key is revoked or too short, or
+// CheckHostKey checks the host key that the server presented. It returns an error if the key is revoked or too short, or
 // if it contradicts a pin or a --fingerprint value. It is not an error if no key is pinned. The caller then decides
 // whether to accept the key.
-func (p *Peer) CheckKey(key ssh.PublicKey) error {
+func (p *Peer) CheckHostKey(key ssh.PublicKey) error {
 	p.HostKey = key
 	if err := checkHostKeySize(p.Config, key); err != nil {
 		return err
@@ -147,12 +147,12 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 		evidence = slices.DeleteFunc(evidence, func(e hostkey.Evidence) bool { return e.Kind == hostkey.EvidenceAuthority })
 	}
 
-	p.Evidence = evidence
-	if err := p.keySearch.check(p.SeenKey(), len(p.pins) > 0); err != nil {
+	p.KnownHostsEvidence = evidence
+	if err := p.fingerprintSearch.checkAndRecordKey(p.SeenHostKey(), len(p.pins) > 0); err != nil {
 		return err
 	}
 
-	p.Pinned, err = hostkey.CheckPinned(p.HostKeyID, p.pins, key)
+	p.WasPinned, err = hostkey.CheckPinned(p.HostKeyID, p.pins, key)
 	if f := fault.Of(err); f != nil {
 		return f.WithHint("%s", p.repinHint())
 	}
@@ -163,8 +163,8 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 // repinHint returns the hint for a host whose key has changed. If the old key was confirmed by a certificate,
 // the hint suggests confirming the new key the same way.
 func (p *Peer) repinHint() string {
-	k := p.SeenKey()
-	if slices.ContainsFunc(p.pins, func(pin hostkey.Pin) bool { return pin.By == hostkey.ByCertAuthority }) {
+	k := p.SeenHostKey()
+	if slices.ContainsFunc(p.pins, func(pin hostkey.Pin) bool { return pin.ConfirmedBy == hostkey.ByCertAuthority }) {
 		k.Key = nil
 		return "if the host has a certificate for its new key, run:\n" + trustCommand(k) + " --trust " + hostkey.ByCertAuthority
 	}
@@ -174,9 +174,9 @@ func (p *Peer) repinHint() string {
 // trustCommand returns the command that pins the key. If the server has not presented a key
 // yet, the command shows the key and asks the person.
 func trustCommand(k hostkey.SeenKey) string {
-	words := append([]string{"fleet", "trust"}, k.TrustArgs...)
-	if k.TrustArgs == nil {
-		words = append(words, k.Host)
+	words := append([]string{"fleet", "trust"}, k.TrustCommandArgs...)
+	if k.TrustCommandArgs == nil {
+		words = append(words, k.DisplayAddress)
 	}
 	if k.Key != nil {
 		words = append(words, "--fingerprint", ssh.FingerprintSHA256(hostkey.UnwrapCertificate(k.Key)))
@@ -185,34 +185,34 @@ func trustCommand(k hostkey.SeenKey) string {
 }
 
 // LoginKeys returns the keys to log in with, in the order in which they are offered.
-func (p *Peer) LoginKeys() ([]ssh.Signer, error) { return p.auth.signers() }
+func (p *Peer) LoginKeys() ([]ssh.Signer, error) { return p.keyLoader.signersInOfferOrder() }
 
 // Close closes the connection to the ssh-agent.
-func (p *Peer) Close() { p.auth.close() }
+func (p *Peer) Close() { p.keyLoader.close() }
 
-// SeenKey returns the key that CheckKey was called with.
-func (p *Peer) SeenKey() hostkey.SeenKey {
-	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.HostKey, Evidence: p.Evidence, KnownHostsFiles: p.Config.KnownHostsFiles(),
-		Host: p.Config.String(), Names: hostNames(p.Config), IsJumpHost: p.IsJumpHost, TrustArgs: p.TrustArgs, PinnedOnOtherRoute: p.isPinnedOnOtherRoute()}
+// SeenHostKey returns the key that CheckHostKey was called with.
+func (p *Peer) SeenHostKey() hostkey.SeenKey {
+	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.HostKey, KnownHostsEvidence: p.KnownHostsEvidence, KnownHostsFiles: p.Config.KnownHostsFiles(),
+		DisplayAddress: p.Config.String(), HopNames: fingerprintHopNames(p.Config), IsJumpHost: p.IsJumpHost, TrustCommandArgs: p.TrustCommandArgs, PinnedOnOtherRoute: p.isPinnedOnOtherRoute()}
 }
 
 func (p *Peer) isPinnedOnOtherRoute() bool {
-	if p.store == nil || p.HostKey == nil {
+	if p.pinStore == nil || p.HostKey == nil {
 		return false
 	}
-	pins, err := p.store.Pins(p.HostKeyID)
-	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.HostKeyID, p.HostKey)
+	pins, err := p.pinStore.OwnAndTeamPins(p.HostKeyID)
+	return err == nil && len(pins) == 0 && p.pinStore.PinnedOnOtherRoute(p.HostKeyID, p.HostKey)
 }
 
-// ConfirmHostKey pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.By).
-func (p *Peer) ConfirmHostKey(ctx context.Context, by string) error {
-	return p.store.Set(ctx, p.HostKeyID, hostkey.UnwrapCertificate(p.HostKey), by)
+// PinHostKey pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.ConfirmedBy).
+func (p *Peer) PinHostKey(ctx context.Context, by string) error {
+	return p.pinStore.Set(ctx, p.HostKeyID, hostkey.UnwrapCertificate(p.HostKey), by)
 }
 
-// hostNames returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
+// fingerprintHopNames returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
 // address, optionally with brackets, port and user as in a ProxyJump.
-func hostNames(c *sshconfig.Config) []string {
-	names := []string{c.Alias, c.HostKeyName(), c.HostName}
+func fingerprintHopNames(c *sshconfig.Config) []string {
+	names := []string{c.Alias, c.KnownHostsName(), c.HostName}
 	port := strconv.Itoa(c.Port)
 	for _, host := range []string{c.Alias, c.HostName} {
 		names = append(names, "["+host+"]", "["+host+"]:"+port)
@@ -228,29 +228,29 @@ func hostNames(c *sshconfig.Config) []string {
 	return names
 }
 
-// viaCommand stands for any ProxyCommand in the jump chain of a pin. The command's text is not recorded, so the pin
+// proxyCommandChainEntry stands for any ProxyCommand in the jump chain of a pin. The command's text is not recorded, so the pin
 // still applies after the command is edited, and fleet still detects a changed host key.
-const viaCommand = "ProxyCommand"
+const proxyCommandChainEntry = "ProxyCommand"
 
-// viaTransport precedes the name of a vendor's transport in the jump chain of a pin. An address behind a transport can
+// transportChainPrefix precedes the name of a vendor's transport in the jump chain of a pin. An address behind a transport can
 // be another machine than the same address in this network. As for a ProxyCommand, the options are not recorded.
-const viaTransport = "transport:"
+const transportChainPrefix = "transport:"
 
 // HostKeyIDs returns the ID under which each host in a chain is pinned. The hosts are in the order in which fleet
 // connects to them, so the target comes last.
-func HostKeyIDs(c *sshconfig.Chain) []hostkey.Server {
-	var hostKeyIDs []hostkey.Server
+func HostKeyIDs(c *sshconfig.Chain) []hostkey.ServerID {
+	var hostKeyIDs []hostkey.ServerID
 	var before []string
 	if t := c.Target.Transport; t != nil && !t.IsBuiltIn() {
-		before = append(before, viaTransport+t.Name)
+		before = append(before, transportChainPrefix+t.Name)
 	}
 	if c.FirstHop().ProxyCommand != "" {
-		before = append(before, viaCommand)
+		before = append(before, proxyCommandChainEntry)
 	}
 
 	for _, hop := range c.Hops() {
-		hostKeyIDs = append(hostKeyIDs, hostkey.Server{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
-		before = append(before, hop.HostKeyName())
+		hostKeyIDs = append(hostKeyIDs, hostkey.ServerID{Name: hop.KnownHostsName(), JumpChain: strings.Join(before, ",")})
+		before = append(before, hop.KnownHostsName())
 	}
 
 	return hostKeyIDs

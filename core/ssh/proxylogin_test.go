@@ -23,7 +23,7 @@ func TestProxyCommandsOfOneBastion(t *testing.T) {
 		{"script", "pick-gate a", "pick-gate b", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := bastionKey(tt.a) == bastionKey(tt.b); got != tt.want {
+			if got := bastionRefusalKey(tt.a) == bastionRefusalKey(tt.b); got != tt.want {
 				t.Errorf("same bastion: got %v, want %v", got, tt.want)
 			}
 		})
@@ -45,10 +45,10 @@ func TestScriptPressesEnterOnlyOnRequest(t *testing.T) { // R32
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			login, q := &proxyLogin{route: &Route{}}, askpass.Question{Prompt: tt.prompt}
-			if _, err := login.answer(t.Context(), q); (err == nil) != tt.want {
+			if _, err := login.answerQuestion(t.Context(), q); (err == nil) != tt.want {
 				t.Errorf("got error %v, want answered = %v", err, tt.want)
 			}
-			if _, err := login.answer(t.Context(), q); err == nil {
+			if _, err := login.answerQuestion(t.Context(), q); err == nil {
 				t.Error("the repeated question was answered")
 			}
 		})
@@ -72,28 +72,28 @@ func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				asks := 0
-				route := &Route{Refusals: new(RefusalCache).ForCommand("command"), Chain: &sshconfig.Chain{Target: &sshconfig.Config{ProxyCommand: "ssh gate"}}}
-				route.Prompts.Ask = func(context.Context, askpass.Question) (askpass.Answer, error) {
+				route := &Route{LoginRefusals: new(RefusalCache).ForCommand("command"), Chain: &sshconfig.Chain{Target: &sshconfig.Config{ProxyCommand: "ssh gate"}}}
+				route.ProxyPrompts.Ask = func(context.Context, askpass.Question) (askpass.Answer, error) {
 					asks++
 					return nil, nil
 				}
 
 				first, second := &proxyLogin{route: route}, &proxyLogin{route: route}
-				first.answer(t.Context(), code)
-				go second.answer(t.Context(), code)
+				first.answerQuestion(t.Context(), code)
+				go second.answerQuestion(t.Context(), code)
 				time.Sleep(2 * dialTimeout)
-				if second.timeLeft(dialTimeout) != dialTimeout {
+				if second.timeLeftAfterPrompts(dialTimeout) != dialTimeout {
 					t.Error("the time limit runs while the question waits")
 				}
 
 				if tt.repeats {
-					first.answer(t.Context(), code)
+					first.answerQuestion(t.Context(), code)
 				}
-				first.scanOutput(tt.output)
+				first.scanForDenial(tt.output)
 				first.finish(tt.dialErr)
 				synctest.Wait()
 
-				avoided := second.checkRefused(second.bastionKey()) != nil
+				avoided := second.checkNotRefused(second.bastionRefusalKey()) != nil
 				if asks != tt.wantAsks || avoided != (tt.wantAsks == 1) {
 					t.Errorf("got %d questions and avoided = %v, want %d questions", asks, avoided, tt.wantAsks)
 				}

@@ -7,12 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// quickAck makes a connection acknowledge received data immediately. Without a terminal, sshd leaves Nagle's
+// withQuickAck makes a connection acknowledge received data immediately. Without a terminal, sshd leaves Nagle's
 // algorithm on, so it sends a second small write only after the first one is acknowledged. Linux can delay that
 // acknowledgement by 40 ms. The option TCP_QUICKACK prevents the delay, but the kernel resets the option (tcp(7)), so
 // it is set again for every read. It is set before the read and not after, because setting it sends any pending
 // acknowledgement, which would delay returning the data.
-func quickAck(c net.Conn) net.Conn {
+func withQuickAck(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
 		return c

@@ -10,7 +10,7 @@ import (
 
 // The server sends its second small write only after the first one is acknowledged, as sshd does. A delayed
 // acknowledgement takes at least 40 ms on Linux. The first round trips of a connection are fast even without
-// quickAck, so the test times many round trips and checks the median.
+// withQuickAck, so the test times many round trips and checks the median.
 func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -44,7 +44,7 @@ func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 		}
 	}()
 
-	c := quickAck(raw)
+	c := withQuickAck(raw)
 	took := make([]time.Duration, 61)
 	for i := range took {
 		began := time.Now()

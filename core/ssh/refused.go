@@ -16,7 +16,7 @@ import (
 // LoginRefusedError returns the error for a refused login, given the error text of the handshake.
 func (p *Peer) LoginRefusedError(text string) error {
 	text = strings.TrimPrefix(text, "ssh: handshake failed: ")
-	hints := p.auth.likelyCauses()
+	hints := p.keyLoader.certAndPKCS11Hints()
 	if strings.Contains(text, sshlogin.TooMany) {
 		hints = append(hints,
 			"the server disconnected before fleet had tried all keys: set IdentityFile in ~/.ssh/config so that the right key is tried first,",
@@ -24,7 +24,7 @@ func (p *Peer) LoginRefusedError(text string) error {
 	} else {
 		// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
 		// In all other cases, sshlogin.Refusal adds a reason after the closing parenthesis.
-		hints = append(hints, p.withPasswordHint(p.auth.refusalHint(strings.HasSuffix(text, ")")), text))
+		hints = append(hints, p.addPasswordLoginHint(p.keyLoader.refusalHint(strings.HasSuffix(text, ")")), text))
 	}
 
 	return fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, text).
@@ -39,9 +39,9 @@ func controlMasterHint(bastion string) string {
 then run: ssh %[1]s true`, hostshell.CommandLine([]string{bastion}))
 }
 
-// withPasswordHint extends the hint about keys if the host offers a password login. It reads the text of an sshlogin.Refusal,
+// addPasswordLoginHint extends the hint about keys if the host offers a password login. It reads the text of an sshlogin.Refusal,
 // because only that text arrives from a transport plugin.
-func (p *Peer) withPasswordHint(keyHint, text string) string {
+func (p *Peer) addPasswordLoginHint(keyHint, text string) string {
 	_, list, _ := strings.Cut(text, "Permission denied (")
 	list, reason, _ := strings.Cut(list, ")")
 	methods := strings.Split(list, ",")

@@ -37,8 +37,8 @@ func DialRelay(ctx context.Context, m *wire.RelayPass, join func(context.Context
 }
 
 func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, authority ssh.PublicKey) (*Conn, error) {
-	c := &Conn{Pinned: true, relayMachine: m.Name, stream: stream, activity: &activityConn{Conn: stream}, notef: func(string, ...any) {},
-		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepaliveInterval}, closed: make(chan struct{})}
+	c := &Conn{WasPinned: true, relayMachineName: m.Name, rawStream: stream, activity: &activityConn{Conn: stream}, notef: func(string, ...any) {},
+		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepaliveInterval}, closeCalled: make(chan struct{})}
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.Seed))
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 		ClientVersion:     "SSH-2.0-fleet",
 		HostKeyAlgorithms: []string{ssh.CertAlgoED25519v01},
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			if !isMachineHostKey(key, authority, m.HostKey) {
+			if !isValidRelayHostKey(key, authority, m.HostKey) {
 				return errOtherKey
 			}
 			stream.SetDeadline(time.Time{})
@@ -64,7 +64,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 		return nil, err
 	}
 
-	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	limited, cancel := context.WithTimeout(ctx, authTimeout)
 	defer cancel()
 
 	stop := context.AfterFunc(limited, func() { stream.Close() })
@@ -83,12 +83,12 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	}
 
 	c.client = ssh.NewClient(conn, channels, requests)
-	c.startMonitoring(timed.roundTrip())
+	c.startMonitoring(timed.finishMedianRTT())
 	return c, nil
 }
 
-// isMachineHostKey reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
-func isMachineHostKey(key, authority ssh.PublicKey, recorded string) bool {
+// isValidRelayHostKey reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
+func isValidRelayHostKey(key, authority ssh.PublicKey, recorded string) bool {
 	cert, isCert := key.(*ssh.Certificate)
 	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {
 		return false
@@ -100,13 +100,13 @@ func isMachineHostKey(key, authority ssh.PublicKey, recorded string) bool {
 }
 
 // IsRelay reports whether DialRelay has opened the connection.
-func (c *Conn) IsRelay() bool { return c.relayMachine != "" }
+func (c *Conn) IsRelay() bool { return c.relayMachineName != "" }
 
 // dialAtRelay opens a stream to one of the agent's sockets, which the machine knows by their names.
-func (a *AgentSocket) dialAtRelay(ctx context.Context, socket string) (net.Conn, error) {
+func (a *AgentdDialer) dialAtRelay(ctx context.Context, socket string) (net.Conn, error) {
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if refused, isRefusal := errors.AsType[*ssh.OpenChannelError](err); isRefusal {
-		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.relayMachine, refused.Message)
+		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.relayMachineName, refused.Message)
 	}
 	return conn, err
 }

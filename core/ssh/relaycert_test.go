@@ -26,12 +26,12 @@ func TestRelayHostKeyRequiresValidCertificate(t *testing.T) { // R50
 			t.Fatal(err)
 		}
 		cert.Signature.Blob[0] ^= c.flip
-		if got := isMachineHostKey(cert, public, ""); got != (name == "valid") {
+		if got := isValidRelayHostKey(cert, public, ""); got != (name == "valid") {
 			t.Errorf("%s: got accepted %t", name, got)
 		}
 	}
 
-	if isMachineHostKey(public, public, "") {
+	if isValidRelayHostKey(public, public, "") {
 		t.Error("a key without a certificate is accepted")
 	}
 }

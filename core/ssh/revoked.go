@@ -44,7 +44,7 @@ func checkRevoked(c *sshconfig.Config, key ssh.PublicKey) error {
 // isRevoked reports whether a file revokes the key. For a certificate, it also checks the
 // authority's key.
 func isRevoked(file string, key ssh.PublicKey) (bool, error) {
-	f, err := textfile.Open(file)
+	f, err := textfile.OpenInterruptible(file)
 	if err != nil {
 		return false, err
 	}
@@ -68,7 +68,7 @@ func isRevoked(file string, key ssh.PublicKey) (bool, error) {
 			continue
 		}
 
-		listed := parsePublic(line)
+		listed := parsePublicKeyLine(line)
 		if listed == nil { // this line cannot be parsed, and it might list the key
 			return false, fmt.Errorf("%s:%d is not a public key", file, number)
 		}

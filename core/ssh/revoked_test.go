@@ -61,7 +61,7 @@ func TestRevokedHostKeysRefuse(t *testing.T) { // R2
 			continue
 		}
 		err := checkRevoked(&sshconfig.Config{RevokedHostKeys: c.files}, c.key)
-		if (err == nil) != c.ok || err != nil && fault.Of(err).Exit != fault.HostKey {
+		if (err == nil) != c.ok || err != nil && fault.Of(err).ExitStatus != fault.HostKey {
 			t.Errorf("%s: checkRevoked: got %v, want a host key fault only where this case expects one", what, err)
 		}
 	}

@@ -35,35 +35,35 @@ type Transport interface {
 type Route struct {
 	Chain *sshconfig.Chain
 	Pins  *hostkey.Store
-	// DecideHostKey is called when a jump host presents a key that is not pinned. It returns how the key was
-	// confirmed, or an error to refuse it. If DecideHostKey is nil, every such key is refused.
-	DecideHostKey func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
-	// keySearch compares the keys of jump hosts with --fingerprint. It can be nil.
-	keySearch *keySearch
-	// agentQueues can be nil.
-	agentQueues *AgentQueues
-	// If SkipPinning is true, a key that DecideHostKey confirms is accepted only for this connection, and no
+	// DecideJumpHostKey is called when a jump host presents a key that is not pinned. It returns how the key was
+	// confirmed, or an error to refuse it. If DecideJumpHostKey is nil, every such key is refused.
+	DecideJumpHostKey func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
+	// fingerprintSearch compares the keys of jump hosts with --fingerprint. It can be nil.
+	fingerprintSearch *fingerprintSearch
+	// sshAgentQueues can be nil.
+	sshAgentQueues *SSHAgentQueues
+	// If SkipPinning is true, a key that DecideJumpHostKey confirms is accepted only for this connection, and no
 	// pin is stored.
 	SkipPinning bool
-	// OnJumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	// OnJumpHostKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
-	OnJumpKey func(seen hostkey.SeenKey, by string, err error)
-	// Refusals keeps a command from repeating a login that a jump host has refused.
-	Refusals CommandRefusals
-	// Prompts relays the questions of a proxy command.
-	Prompts ProxyPrompts
+	OnJumpHostKey func(seen hostkey.SeenKey, by string, err error)
+	// LoginRefusals keeps a command from repeating a login that a jump host has refused.
+	LoginRefusals CommandRefusals
+	// ProxyPrompts relays the questions of a proxy command.
+	ProxyPrompts ProxyPrompts
 	// StartTransport returns a transport plugin by name, for one connection.
 	StartTransport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
 	// ProxyCommand, which is shown even without -v.
-	Notef  func(format string, args ...any)
-	Output io.Writer
+	Notef       func(format string, args ...any)
+	ProxyOutput io.Writer
 }
 
-const targetID = "target"
+const targetHopID = "target"
 
-// targetOf converts a chain to the sdk.Target for a transport plugin.
-func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
+// sdkTargetOf converts a chain to the sdk.Target for a transport plugin.
+func sdkTargetOf(c *sshconfig.Chain) (sdk.Target, error) {
 	t := sdk.Target{Destination: c.Target.Alias}
 	if chosen := c.Target.Transport; chosen != nil {
 		t.Options = chosen.Options
@@ -71,7 +71,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 
 	first := c.FirstHop()
 	for i, hop := range c.Hops() {
-		h := sdk.Hop{ID: targetID, Host: hop.HostName, Port: hop.Port, User: hop.User, ConnectTimeout: hop.ConnectTimeout}
+		h := sdk.Hop{ID: targetHopID, Host: hop.HostName, Port: hop.Port, User: hop.User, ConnectTimeout: hop.ConnectTimeout}
 		if i == len(c.Jumps) {
 			t.Hop = h
 			continue
@@ -86,7 +86,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 
 	t.AddressFamily, t.BindAddress, t.ConnectTimeout = first.AddressFamily, first.BindAddress, first.ConnectTimeout
 	if first.ProxyCommand != "" {
-		t.Proxy = sdk.Proxy{Command: first.ProxyCommand, PassesDescriptor: first.ProxyFD, Environ: proxyEnviron(c), Dir: c.Dir}
+		t.Proxy = sdk.Proxy{Command: first.ProxyCommand, PassesDescriptor: first.ProxyPassesFD, Environ: proxyEnviron(c), Dir: c.ProxyDir}
 	}
 
 	return t, nil
@@ -95,7 +95,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 // proxyEnviron returns the environment of a proxy command. As in ssh, SSH_AUTH_SOCK points to the configured
 // ssh-agent.
 func proxyEnviron(c *sshconfig.Chain) []string {
-	env := c.Environ
+	env := c.ProxyEnviron
 	if env == nil {
 		env = os.Environ()
 	}
@@ -108,20 +108,20 @@ func proxyEnviron(c *sshconfig.Chain) []string {
 }
 
 const (
-	// hopTimeout is the time limit for connecting and logging in to one hop. It leaves time to touch a hardware
+	// hopLoginTimeout is the time limit for connecting and logging in to one hop. It leaves time to touch a hardware
 	// key.
-	hopTimeout = 80 * time.Second
-	// confirmTimeout is how long fleet waits for a person to confirm one key.
-	confirmTimeout = 5 * time.Minute
+	hopLoginTimeout = 80 * time.Second
+	// hostKeyConfirmTimeout is how long fleet waits for a person to confirm one key.
+	hostKeyConfirmTimeout = 5 * time.Minute
 )
 
 // DialTimeout returns the time limit for Dial. Without jump hosts it returns 0, which selects the default.
 func (r *Route) DialTimeout() time.Duration {
 	limit := time.Duration(0)
 	for _, hop := range r.Chain.Jumps {
-		limit += max(hopTimeout, hop.ConnectTimeout+hopTimeout)
-		if r.DecideHostKey != nil {
-			limit += confirmTimeout
+		limit += max(hopLoginTimeout, hop.ConnectTimeout+hopLoginTimeout)
+		if r.DecideJumpHostKey != nil {
+			limit += hostKeyConfirmTimeout
 		}
 	}
 	return limit
@@ -130,7 +130,7 @@ func (r *Route) DialTimeout() time.Duration {
 // Dial opens the stream to the target. The stream may have a `Lost() error` method, which reports the hop at
 // which the connection was lost.
 func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
-	target, err := targetOf(r.Chain)
+	target, err := sdkTargetOf(r.Chain)
 	if err != nil {
 		return nil, err
 	}
@@ -140,14 +140,14 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		return nil, err
 	}
 
-	for i, one := range h.hops {
-		if err := r.Refusals.findHop(one); err != nil {
+	for i, one := range h.jumpHosts {
+		if err := r.LoginRefusals.errorForHop(one); err != nil {
 			return nil, err
 		}
-		target.Jumps[i].Login = one.loginID
+		target.Jumps[i].Login = one.sharedLoginDigest
 	}
 
-	if err := h.proxy.checkRefused(h.proxy.bastionKey()); err != nil {
+	if err := h.proxyLogin.checkNotRefused(h.proxyLogin.bastionRefusalKey()); err != nil {
 		return nil, err
 	}
 
@@ -156,18 +156,18 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		return nil, err
 	}
 
-	h.dir = t.SocketDir()
-	if err := h.proxy.listen(h.dir, &target); err != nil {
+	h.socketDir = t.SocketDir()
+	if err := h.proxyLogin.startAskpassServer(h.socketDir, &target); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 
 	conn, detached, err := t.Dial(ctx, target)
-	h.close()
+	h.endDial()
 	if err != nil {
 		err = h.explainDialError(ctx, err)
 	}
 	if err != nil || detached {
-		err = h.proxy.finish(err)
+		err = h.proxyLogin.finish(err)
 		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot stop the transport plugin: %v", closeErr)
@@ -175,23 +175,23 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		return conn, err
 	}
 
-	return &pluginConn{Conn: conn, host: h, transport: t, closed: make(chan struct{})}, nil
+	return &pluginConn{Conn: conn, transportHost: h, transport: t, closed: make(chan struct{})}, nil
 }
 
 // pluginConn is a stream that runs through a transport plugin.
 type pluginConn struct {
 	net.Conn
-	host      *transportHost
-	transport Transport
-	closeOnce sync.Once
-	closed    chan struct{}
-	ioFailed  atomic.Bool // a read or a write has failed
+	transportHost *transportHost
+	transport     Transport
+	closeOnce     sync.Once
+	closed        chan struct{}
+	ioFailed      atomic.Bool // a read or a write has failed
 }
 
 // proxyLoginOf returns the login of the proxy command under a stream, or nil.
 func proxyLoginOf(stream net.Conn) *proxyLogin {
 	if s, ok := stream.(*pluginConn); ok {
-		return s.host.proxy
+		return s.transportHost.proxyLogin
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ const (
 func (s *pluginConn) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
-		s.handleIOError(err)
+		s.markFailedAndAwaitCause(err)
 	}
 	return n, err
 }
@@ -218,12 +218,12 @@ func (s *pluginConn) Read(b []byte) (int, error) {
 func (s *pluginConn) Write(b []byte) (int, error) {
 	n, err := s.Conn.Write(b)
 	if err != nil {
-		s.handleIOError(err)
+		s.markFailedAndAwaitCause(err)
 	}
 	return n, err
 }
 
-func (s *pluginConn) handleIOError(err error) {
+func (s *pluginConn) markFailedAndAwaitCause(err error) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		s.ioFailed.Store(true)
 		s.awaitLossReport()
@@ -234,13 +234,13 @@ func (s *pluginConn) handleIOError(err error) {
 // this process has closed the stream.
 func (s *pluginConn) awaitLossReport() {
 	timeout := lossReportTimeout
-	if s.ioFailed.Load() && s.host.route.Chain.FirstHop().ProxyCommand != "" {
+	if s.ioFailed.Load() && s.transportHost.route.Chain.FirstHop().ProxyCommand != "" {
 		timeout = proxyExitTimeout
 	}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case <-s.host.lost:
+	case <-s.transportHost.lossReported:
 	case <-s.closed:
 	case <-timer.C:
 	}
@@ -249,7 +249,7 @@ func (s *pluginConn) awaitLossReport() {
 // Lost returns an error that names the hop at which the stream was lost, or nil.
 func (s *pluginConn) Lost() error {
 	s.awaitLossReport()
-	return s.host.lostError()
+	return s.transportHost.lostError()
 }
 
 // Close closes the stream and releases its plugin.
@@ -257,10 +257,10 @@ func (s *pluginConn) Close() error {
 	var err error
 	s.closeOnce.Do(func() {
 		close(s.closed)
-		s.host.proxy.stopListening() // dial ends the login, because only it knows the outcome
+		s.transportHost.proxyLogin.stopAskpassServer() // dial ends the login, because only it knows the outcome
 		err = s.Conn.Close()
 		if closeErr := s.transport.Close(); closeErr != nil {
-			s.host.route.Notef("cannot stop the transport plugin: %v", closeErr)
+			s.transportHost.route.Notef("cannot stop the transport plugin: %v", closeErr)
 		}
 	})
 	return err
@@ -269,7 +269,7 @@ func (s *pluginConn) Close() error {
 // explainDialError turns the error of a failed dial into one with an exit code and a hint.
 func (h *transportHost) explainDialError(ctx context.Context, err error) error {
 	h.mu.Lock()
-	failed, at, reason := h.firstErr, h.lostHop, h.lostReason
+	failed, at, reason := h.firstLocalErr, h.lostHop, h.lostReason
 	h.mu.Unlock()
 
 	target := h.route.Chain.Target
@@ -280,7 +280,7 @@ func (h *transportHost) explainDialError(ctx context.Context, err error) error {
 		return err
 	case at == nil:
 		return err
-	case at.refusedLogin(reason):
+	case at.isLoginRefusal(reason):
 		return at.peer.LoginRefusedError(reason)
 	}
 

@@ -93,7 +93,7 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 	for i, s := range servers {
 		conf := &sshconfig.Config{Alias: fmt.Sprintf("h%d", i+1), HostName: "127.0.0.1", Port: s.Port(), User: s.User(),
 			IdentityFiles: []string{s.KeyPath()}, IdentityFileSet: true, UserKnownHostsFiles: []string{w.known}}
-		c.Args = append(c.Args, append([]string{conf.Alias}, sshconfig.Flags{Jump: strings.Join(before, ",")}.Args()...))
+		c.TrustArgsByHop = append(c.TrustArgsByHop, append([]string{conf.Alias}, sshconfig.Flags{ProxyJump: strings.Join(before, ",")}.Args()...))
 		before = append(before, conf.Alias)
 		if i < len(servers)-1 {
 			c.Jumps = append(c.Jumps, conf)
@@ -102,11 +102,11 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 		}
 	}
 
-	w.route = fleetssh.Route{Chain: c, Pins: pins, Notef: t.Logf, Output: &w.said,
-		OnJumpKey: func(m hostkey.SeenKey, by string, err error) {
+	w.route = fleetssh.Route{Chain: c, Pins: pins, Notef: t.Logf, ProxyOutput: &w.said,
+		OnJumpHostKey: func(m hostkey.SeenKey, by string, err error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.keys = append(w.keys, fmt.Sprintf("%s %q %v", m.Names[0], by, err == nil))
+			w.keys = append(w.keys, fmt.Sprintf("%s %q %v", m.HopNames[0], by, err == nil))
 		},
 		StartTransport: func(_ context.Context, name string, th sdk.TransportHost) (fleetssh.Transport, error) {
 			switch name {
@@ -142,7 +142,7 @@ func (w *world) must() net.Conn {
 }
 
 func (w *world) yes() {
-	w.route.DecideHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
+	w.route.DecideJumpHostKey = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 }
 
 func key(t *testing.T, s *loopback.Server) ssh.PublicKey {
@@ -164,7 +164,7 @@ func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 
 	_, err := w.dial()
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+hostKeyIDs[1].String()) ||
+	if f == nil || f.ExitStatus != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+hostKeyIDs[1].String()) ||
 		!strings.Contains(f.Hint, "fleet trust h2 -J h1 --fingerprint SHA256:") {
 		t.Fatalf("%v", err)
 	}
@@ -192,17 +192,17 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 		t.Fatalf("List: got entries %+v, error %v; want 2 entries and no error", entries, err)
 	}
 
-	h1 := w.route.Chain.Jumps[0].HostKeyName()
+	h1 := w.route.Chain.Jumps[0].KnownHostsName()
 	chains := map[string]string{}
 	for _, e := range entries {
-		chains[e.Name] = e.Chain
+		chains[e.Name] = e.JumpChain
 	}
 
-	if chains[h1] != "" || chains[w.route.Chain.Jumps[1].HostKeyName()] != h1 {
+	if chains[h1] != "" || chains[w.route.Chain.Jumps[1].KnownHostsName()] != h1 {
 		t.Errorf("chains: got %v, want none for the first jump host, and the first for the second", chains)
 	}
 
-	w.route.DecideHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
+	w.route.DecideJumpHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 		t.Errorf("fleet asked again about the pinned key of %s", m.HostKeyID)
 		return "", nil
 	}
@@ -229,7 +229,7 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 
 	_, err := w.dial()
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_changed" || !strings.Contains(f.Msg, "jump host ") ||
+	if f == nil || f.ExitStatus != fault.HostKey || f.Code != "host_key_changed" || !strings.Contains(f.Msg, "jump host ") ||
 		!strings.Contains(f.Msg, "host key changed: ") || !strings.Contains(f.Hint, "fleet trust h1 --fingerprint") {
 		t.Errorf("%v", err)
 	}
@@ -290,7 +290,7 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 	hostPort := fmt.Sprintf("[127.0.0.1]:%d", first.Port())
 	for line, want := range map[string]string{
 		"@cert-authority " + hostPort + " " + string(pub): hostkey.EvidenceAuthority,
-		hostPort + " " + target.HostKey():                 hostkey.EvidenceOther,
+		hostPort + " " + target.HostKey():                 hostkey.EvidenceDifferentKey,
 	} {
 		w := newWorld(t, first, target)
 		if err := os.WriteFile(w.known, []byte(line+"\n"), 0o600); err != nil {
@@ -298,9 +298,9 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 		}
 
 		got := ""
-		w.route.DecideHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
-			if len(m.Evidence) == 1 {
-				got = m.Evidence[0].Kind
+		w.route.DecideJumpHostKey = func(_ context.Context, m hostkey.SeenKey) (string, error) {
+			if len(m.KnownHostsEvidence) == 1 {
+				got = m.KnownHostsEvidence[0].Kind
 			}
 			return hostkey.ByCertAuthority, nil
 		}
@@ -353,7 +353,7 @@ func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 		c.change(w.route.Chain)
 		_, err := w.dial()
 		f := fault.Of(err)
-		if f == nil || f.Exit != fault.Unreachable ||
+		if f == nil || f.ExitStatus != fault.Unreachable ||
 			!strings.Contains(f.Msg, fmt.Sprintf(c.words, w.route.Chain.Jumps[c.at])) || !strings.Contains(f.Hint, c.hint) {
 			t.Errorf("%s: %v (%v)", what, err, f)
 		}
@@ -368,7 +368,7 @@ func TestLostJumpHostIsNamed(t *testing.T) { // R41
 	second.Close()
 	io.Copy(io.Discard, conn)
 	err := conn.(interface{ Lost() error }).Lost()
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "jump host "+w.route.Chain.Jumps[1].String()) {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "jump host "+w.route.Chain.Jumps[1].String()) {
 		t.Errorf("Lost: got %v, want an unreachable fault that names the second jump host", err)
 	}
 }
@@ -402,7 +402,7 @@ func TestBusyJumpHostIsRetried(t *testing.T) {
 			defer hold(t, servers[at]).Close()
 
 			_, err := w.dial()
-			if f := fault.Of(err); f == nil || f.Code != "hung_up" || f.Exit != fault.Unreachable || !strings.Contains(f.Hint, "MaxStartups") ||
+			if f := fault.Of(err); f == nil || f.Code != "hung_up" || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Hint, "MaxStartups") ||
 				!strings.Contains(f.Msg, "jump host "+w.route.Chain.Jumps[at].String()+": it hung up before it identified itself") {
 				t.Errorf("%v (%v)", err, f)
 			}
@@ -451,9 +451,9 @@ func TestProxyCommandEndIsReported(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			w := newWorld(t, target)
 			w.route.Chain.Target.ProxyCommand = "sh -c '" + command + "'"
-			_, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins, JumpChain: "ProxyCommand",
+			_, err := fleetssh.Dial(t.Context(), fleetssh.DialParams{Config: w.route.Chain.Target, Pins: w.pins, JumpChain: "ProxyCommand",
 				Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return w.route.Dial(ctx) }})
-			if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, `ended: exit status 4; its last output was "because"`) {
+			if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, `ended: exit status 4; its last output was "because"`) {
 				t.Errorf("Dial: got %v, want an unreachable fault with the command's exit status and last output", err)
 			}
 		})
@@ -482,7 +482,7 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 	}
 
 	hostKeyIDs := fleetssh.HostKeyIDs(w.route.Chain)
-	if hostKeyIDs[0].Chain != "ProxyCommand" || hostKeyIDs[1].Chain != "ProxyCommand,"+hostKeyIDs[0].Name {
+	if hostKeyIDs[0].JumpChain != "ProxyCommand" || hostKeyIDs[1].JumpChain != "ProxyCommand,"+hostKeyIDs[0].Name {
 		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", hostKeyIDs)
 	}
 }

@@ -22,35 +22,35 @@ import (
 // Scripts without streamed input share one channel and run one after the other, so the login shell's start-up
 // files, which can be slow, run only once.
 
-// maxStartupOutput is how many bytes of a login shell's output are skipped before the start mark, at most.
-const maxStartupOutput = 1 << 20
+// maxStartupOutputBytes is how many bytes of a login shell's output are skipped before the start mark, at most.
+const maxStartupOutputBytes = 1 << 20
 
 // Run runs a script. A nonzero exit status is a result, not an error.
 func (c *Conn) Run(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
-	if err := c.checkConfirmed(); err != nil {
+	if err := c.checkHostKeyConfirmed(); err != nil {
 		return nil, err
 	}
-	return c.run(ctx, s)
+	return c.runUnconfirmed(ctx, s)
 }
 
-// RunOK runs a script and returns its standard output. If the exit status is nonzero, RunOK returns an error
+// RunForOutput runs a script and returns its standard output. If the exit status is nonzero, RunForOutput returns an error
 // that quotes the last line of standard error.
-func (c *Conn) RunOK(ctx context.Context, s hostshell.Script) ([]byte, error) {
-	return hostshell.OutputOf(c.Run(ctx, s))
+func (c *Conn) RunForOutput(ctx context.Context, s hostshell.Script) ([]byte, error) {
+	return hostshell.StdoutOrError(c.Run(ctx, s))
 }
 
-func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
+func (c *Conn) runUnconfirmed(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	timeout := s.Timeout
 	if timeout == 0 {
 		timeout = hostshell.DefaultTimeout
 	}
-	if len(s.Input) > hostshell.MaxInput {
-		return nil, fmt.Errorf("cannot run a script with %d bytes of input (limit %d)", len(s.Input), hostshell.MaxInput)
+	if len(s.InlineStdin) > hostshell.MaxInlineStdin {
+		return nil, fmt.Errorf("cannot run a script with %d bytes of input (limit %d)", len(s.InlineStdin), hostshell.MaxInlineStdin)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
 	limit := s.MaxStdout
 	if limit == 0 {
@@ -60,21 +60,21 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 		return c.runInOwnChannel(ctx, s, limit)
 	}
 
-	sh, reused, err := c.takeShell(ctx)
+	sh, reused, err := c.takeOrOpenShell(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	stop := context.AfterFunc(ctx, sh.close)
-	r, err := sh.exec(s, limit)
-	if reused && errors.Is(err, errNotStarted) && stop() {
+	r, err := sh.runScript(s, limit)
+	if reused && errors.Is(err, errScriptNotStarted) && stop() {
 		// The reused shell exited while it was idle, so this script did not start. Run the script in a new shell.
 		sh.close()
 		if sh, err = c.openShell(ctx); err != nil {
 			return nil, err
 		}
 		stop = context.AfterFunc(ctx, sh.close)
-		r, err = sh.exec(s, limit)
+		r, err = sh.runScript(s, limit)
 	}
 	if !stop() || err != nil {
 		sh.close()
@@ -84,25 +84,25 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 		return nil, c.scriptError(ctx, err, sh)
 	}
 
-	c.putShell(sh)
+	c.keepIdleOrClose(sh)
 	return r, nil
 }
 
-// errNotStarted means that the host never sent the script's start mark. One possible cause is that the script
+// errScriptNotStarted means that the host never sent the script's start mark. One possible cause is that the script
 // arrived truncated and sh could not parse it.
-var errNotStarted = errors.New("the script did not start")
+var errScriptNotStarted = errors.New("the script did not start")
 
-// exec runs one script. The shell can run another one afterwards.
-func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error) {
-	end, err := sh.startScript(scriptText(s), s.Args)
+// runScript runs one script. The shell can run another one afterwards.
+func (sh *shell) runScript(s hostshell.Script, limit int64) (*hostshell.Result, error) {
+	end, err := sh.startScript(scriptWithStdin(s), s.Args)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNotStarted, err)
+		return nil, fmt.Errorf("%w: %w", errScriptNotStarted, err)
 	}
 
 	if s.Stdin != nil {
 		// Send nothing after the input until the script has ended. head(1) can read more than it
 		// needs, and would then take the start of the next script.
-		if _, err = io.CopyN(sh.in, s.Stdin, s.StdinSize); err != nil {
+		if _, err = io.CopyN(sh.stdin, s.Stdin, s.StdinSize); err != nil {
 			return nil, err
 		}
 	}
@@ -116,22 +116,22 @@ func (sh *shell) readResult(end string, limit int64) (r *hostshell.Result, err e
 	if err := sh.collectOutput(r, end, limit); err != nil {
 		return nil, err
 	}
-	if r.Stderr, err = sh.stderr.awaitMark(end); err != nil {
+	if r.StderrTail, err = sh.stderr.takeUntilMark(end); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// scriptText returns shell commands that run the script's body and supply its standard input.
-func scriptText(s hostshell.Script) string {
+// scriptWithStdin returns shell commands that run the script's body and supply its standard input.
+func scriptWithStdin(s hostshell.Script) string {
 	body := "(\n" + hostshell.SignalTraps + s.Body + "\n)"
 	switch {
 	case s.Stdin != nil:
 		// Input that the script does not read is dropped. Otherwise the shell would read
 		// that input as the next script.
 		return fmt.Sprintf("head -c %d | {\n%s\nr=$?; cat >/dev/null; exit $r; }", s.StdinSize, body)
-	case len(s.Input) > 0:
-		return "{\n" + printfCommands(s.Input) + "} 2>/dev/null | " + body
+	case len(s.InlineStdin) > 0:
+		return "{\n" + printfCommands(s.InlineStdin) + "} 2>/dev/null | " + body
 	}
 	return body + " </dev/null"
 }
@@ -161,7 +161,7 @@ func printfCommands(b []byte) string {
 
 // runInOwnChannel runs a script with streamed input in its own channel.
 func (c *Conn) runInOwnChannel(ctx context.Context, s hostshell.Script, limit int64) (*hostshell.Result, error) {
-	sh, reused, err := c.exclusiveShell(ctx)
+	sh, reused, err := c.openOrAwaitShell(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -170,13 +170,13 @@ func (c *Conn) runInOwnChannel(ctx context.Context, s hostshell.Script, limit in
 	defer stop()
 
 	if reused && s.StdinSize > 0 {
-		r, err := sh.exec(s, limit)
+		r, err := sh.runScript(s, limit)
 		if err != nil {
 			sh.close()
 			return nil, c.scriptError(ctx, err, sh)
 		}
 		if stop() {
-			c.putShell(sh)
+			c.keepIdleOrClose(sh)
 		}
 		return r, nil
 	}
@@ -189,8 +189,8 @@ func (c *Conn) runInOwnChannel(ctx context.Context, s hostshell.Script, limit in
 
 	copied := make(chan error, 1)
 	go func() { // this goroutine ends with the input, or when the channel is closed
-		_, err := io.Copy(sh.in, s.Stdin)
-		sh.in.Close()
+		_, err := io.Copy(sh.stdin, s.Stdin)
+		sh.stdin.Close()
 		copied <- err
 	}()
 
@@ -199,7 +199,7 @@ func (c *Conn) runInOwnChannel(ctx context.Context, s hostshell.Script, limit in
 		return nil, c.scriptError(ctx, err, sh)
 	}
 
-	if r.Stderr, err = sh.stderr.awaitMark(end); err != nil {
+	if r.StderrTail, err = sh.stderr.takeUntilMark(end); err != nil {
 		return nil, c.scriptError(ctx, err, sh)
 	}
 
@@ -226,20 +226,20 @@ func (c *Conn) scriptError(ctx context.Context, err error, sh *shell) error {
 // RunReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2), unless the script
 // has input. The caller must use it only for fleet's own probes and for commands that a plugin declared in advance.
 func (c *Conn) RunReadOnly(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
-	if s.Stdin != nil || len(s.Input) > 0 {
+	if s.Stdin != nil || len(s.InlineStdin) > 0 {
 		return c.Run(ctx, s)
 	}
-	return c.run(ctx, s)
+	return c.runUnconfirmed(ctx, s)
 }
 
-// Facts collects the facts about the host. It only reads, so it can be called before the host key
+// CollectFacts collects the facts about the host. It only reads, so it can be called before the host key
 // is confirmed.
-func (c *Conn) Facts(ctx context.Context, asks ...hostshell.ExtraFact) (*hostshell.Facts, error) {
+func (c *Conn) CollectFacts(ctx context.Context, asks ...hostshell.ExtraFact) (*hostshell.Facts, error) {
 	return hostshell.CollectFacts(ctx, c, asks)
 }
 
 // HasPasswordlessSudo reports whether sudo works without a password.
 func (c *Conn) HasPasswordlessSudo(ctx context.Context) (bool, error) {
-	r, err := c.run(ctx, hostshell.Script{Body: `exec sudo -n true`, Timeout: 30 * time.Second})
+	r, err := c.runUnconfirmed(ctx, hostshell.Script{Body: `exec sudo -n true`, Timeout: 30 * time.Second})
 	return err == nil && r.ExitCode == 0, err
 }

@@ -46,7 +46,7 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 			t.Parallel()
 			conn := operator(t, server(t, "ForceCommand "+c.forced)).confirmed(t)
 			_, err := conn.Run(t.Context(), hostshell.Script{Body: "true", Timeout: 30 * time.Second})
-			if f := fault.Of(err); f == nil || f.Code != c.code || f.Exit != fault.Refused || !strings.Contains(f.Msg, c.words) || f.Hint == "" {
+			if f := fault.Of(err); f == nil || f.Code != c.code || f.ExitStatus != fault.Refused || !strings.Contains(f.Msg, c.words) || f.Hint == "" {
 				t.Errorf("Run: got %v, want a refusal with this case's code and message, and a hint", err)
 			}
 		})
@@ -63,7 +63,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	}
 	shellOf := func() string {
 		t.Helper()
-		b, err := c.RunOK(t.Context(), hostshell.Script{Body: "echo $$"})
+		b, err := c.RunForOutput(t.Context(), hostshell.Script{Body: "echo $$"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			b, err := c.RunOK(t.Context(), hostshell.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
+			b, err := c.RunForOutput(t.Context(), hostshell.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
 			if err != nil || string(b) != fmt.Sprintln(i) {
 				t.Errorf("RunOK: got %q, error %v; want the number that was echoed", b, err)
 			}
@@ -102,7 +102,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	// Each stream has its own connection.
 	var streams []net.Conn
 	for range 3 {
-		s, err := c.OpenStream(t.Context(), hostshell.Script{Body: "exec cat"})
+		s, err := c.OpenScriptStream(t.Context(), hostshell.Script{Body: "exec cat"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -177,9 +177,9 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		listen bool
 		want   fleetssh.ChannelRefusal
 	}{
-		"no socket":                  {path: short + "/none", want: fleetssh.RefusedMissing},
-		"a socket nobody listens on": {path: dead, want: fleetssh.RefusedMissing},
-		"a long path":                {path: deep + "/s", want: fleetssh.RefusedTooLong},
+		"no socket":                  {path: short + "/none", want: fleetssh.RefusedSocketMissing},
+		"a socket nobody listens on": {path: dead, want: fleetssh.RefusedSocketMissing},
+		"a long path":                {path: deep + "/s", want: fleetssh.RefusedPathTooLong},
 		"forbidden":                  {config: "AllowStreamLocalForwarding no", path: short + "/1", listen: true, want: fleetssh.RefusedForbidden},
 		"all forwarding forbidden":   {config: "DisableForwarding yes", path: short + "/2", listen: true, want: fleetssh.RefusedForbidden},
 		"forbidden, and one session": {
@@ -198,7 +198,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 			if err == nil {
 				t.Fatal("the server did not refuse the channel")
 			}
-			if why, err := c.WhyRefused(t.Context(), tc.path, err); why != tc.want || err != nil {
+			if why, err := c.DiagnoseChannelRefusal(t.Context(), tc.path, err); why != tc.want || err != nil {
 				t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, tc.want)
 			}
 		})
@@ -210,7 +210,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		c := operator(t, s).confirmed(t)
 
 		// Limit the open files of the server process for this connection.
-		b, err := c.RunOK(t.Context(), hostshell.Script{Body: `echo $PPID`})
+		b, err := c.RunForOutput(t.Context(), hostshell.Script{Body: `echo $PPID`})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -233,7 +233,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		if refused := new(ssh.OpenChannelError); !errors.As(err, &refused) {
 			t.Fatalf("dial: got %v, want a refusal", err)
 		}
-		if why, err := c.WhyRefused(t.Context(), path, err); why != fleetssh.RefusedExhausted || err != nil {
+		if why, err := c.DiagnoseChannelRefusal(t.Context(), path, err); why != fleetssh.RefusedExhausted || err != nil {
 			t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, fleetssh.RefusedExhausted)
 		}
 	})
@@ -290,7 +290,7 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 // check who serves the socket in /tmp.
 func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 	own, data := t.TempDir(), t.TempDir()
-	link := fmt.Sprintf("%stest-%d", agentpath.SharedRuntimePrefix, os.Getpid()) // another account can create such a link
+	link := fmt.Sprintf("%stest-%d", agentpath.TmpRuntimeDirPrefix, os.Getpid()) // another account can create such a link
 	if err := os.Symlink(own, link); err != nil {
 		t.Fatal(err)
 	}
@@ -298,7 +298,7 @@ func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 
 	listen(t, link+"/"+agentpath.AgentSocket)
 	c := operator(t, server(t, "")).confirmed(t)
-	_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())
+	_, err := fleetssh.NewAgentdDialer(c, agentpath.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != "foreign_socket" {
 		t.Errorf(`Dial: got %v, want a fault with code "foreign_socket"`, err)
 	}

@@ -23,12 +23,12 @@ import (
 // shell is a POSIX sh on the host. It reads length-prefixed scripts and runs them one after the other.
 type shell struct {
 	session       *ssh.Session
-	in            io.WriteCloser
-	out           *bufio.Reader
+	stdin         io.WriteCloser
+	stdout        *bufio.Reader
 	stderr        tailBuffer
 	startupOutput tailBuffer // standard output before the shell is ready
 	ready         atomic.Bool
-	timedOut      atomic.Bool // the shell was not ready in time
+	readyTimedOut atomic.Bool // the shell was not ready in time
 	// Standard output passes through this pipe. newShell creates it, because close can run at the same time as start.
 	stdoutReader *io.PipeReader
 	stdoutWriter *io.PipeWriter
@@ -39,10 +39,10 @@ type shell struct {
 // shellCommand is the command line that starts the shell. It contains no exclamation mark, line break or inner
 // single quote, because some login shells interpret these. If sh is bash, it inherits options through an
 // exported SHELLOPTS, so the command turns off those that change the meaning of a script. Its two values are the
-// mark that says that the shell is ready, and the commands to run first (see runInline).
+// mark that says that the shell is ready, and the commands to run first (see runInCommandLine).
 const shellCommand = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; %swhile IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
 
-func newMark() string {
+func newRandomMarker() string {
 	var b [12]byte
 	rand.Read(b[:])
 	return "fleet-" + hex.EncodeToString(b[:])
@@ -62,8 +62,8 @@ func (sh *shell) close() {
 
 var errClosed = errors.New("fleet closed the channel")
 
-// takeShell returns the idle shell or opens a new one. The result "reused" is true for the idle one.
-func (c *Conn) takeShell(ctx context.Context) (sh *shell, reused bool, err error) {
+// takeOrOpenShell returns the idle shell or opens a new one. The result "reused" is true for the idle one.
+func (c *Conn) takeOrOpenShell(ctx context.Context) (sh *shell, reused bool, err error) {
 	c.shellMu.Lock()
 	sh, c.idleShell = c.idleShell, nil
 	c.shellMu.Unlock()
@@ -72,19 +72,19 @@ func (c *Conn) takeShell(ctx context.Context) (sh *shell, reused bool, err error
 	}
 	sh, err = c.openShell(ctx)
 	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) {
-		return c.awaitShell(ctx, err)
+		return c.awaitIdleShell(ctx, err)
 	}
 	return sh, false, err
 }
 
-// putShell keeps the shell for the next script, or closes it if there already is an
+// keepIdleOrClose keeps the shell for the next script, or closes it if there already is an
 // idle one.
-func (c *Conn) putShell(sh *shell) {
+func (c *Conn) keepIdleOrClose(sh *shell) {
 	c.shellMu.Lock()
 	defer c.shellMu.Unlock()
 	if c.idleShell == nil {
 		c.idleShell = sh
-		c.sessions.notify()
+		c.sessions.wakeOneWaiter()
 		return
 	}
 	sh.close()
@@ -93,20 +93,22 @@ func (c *Conn) putShell(sh *shell) {
 // openShell opens a channel, starts sh and waits until sh reads its standard input. Some dropbear
 // versions close the new channel if another one ends at the same moment. fleet has not sent
 // anything at that point, so openShell can try once more.
-func (c *Conn) openShell(ctx context.Context) (*shell, error) { return c.openShellWith(ctx, "") }
+func (c *Conn) openShell(ctx context.Context) (*shell, error) {
+	return c.openShellWithCommands(ctx, "")
+}
 
-// openShellWith is like openShell, but the shell first runs commands that are safe to repeat.
-func (c *Conn) openShellWith(ctx context.Context, first string) (*shell, error) {
-	sh, err := c.openShellOnce(ctx, first)
+// openShellWithCommands is like openShell, but the shell first runs commands that are safe to repeat.
+func (c *Conn) openShellWithCommands(ctx context.Context, first string) (*shell, error) {
+	sh, err := c.tryOpenShell(ctx, first)
 	if errors.Is(err, errCommandNotRun) && ctx.Err() == nil {
-		return c.openShellOnce(ctx, first)
+		return c.tryOpenShell(ctx, first)
 	}
 	return sh, err
 }
 
 var errCommandNotRun = errors.New("the host closed the channel instead of running a command")
 
-func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) {
+func (c *Conn) tryOpenShell(ctx context.Context, first string) (*shell, error) {
 	session, release, err := c.openSession(ctx)
 	if err != nil {
 		return nil, err
@@ -116,10 +118,10 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 
-	ready := newMark()
+	ready := newRandomMarker()
 	err = sh.start(fmt.Sprintf(shellCommand, ready, first))
 	if err == nil {
-		defer sh.startReadyTimer(readyTimeoutFor(ctx))()
+		defer sh.startReadyTimer(shellReadyTimeoutFor(ctx))()
 		err = sh.skipToMark(ready)
 	}
 	if err != nil {
@@ -145,7 +147,7 @@ func newShell(session *ssh.Session, onClose func()) *shell {
 
 // start connects the shell's input and output, and runs its command line.
 func (sh *shell) start(line string) (err error) {
-	if sh.in, err = sh.session.StdinPipe(); err != nil {
+	if sh.stdin, err = sh.session.StdinPipe(); err != nil {
 		return err
 	}
 
@@ -155,11 +157,11 @@ func (sh *shell) start(line string) (err error) {
 	}
 
 	go func() { // this goroutine ends with the channel, or with the connection
-		_, err := io.Copy(sh.stdoutWriter, sh.recordStartup(out))
+		_, err := io.Copy(sh.stdoutWriter, sh.teeStartupOutput(out))
 		sh.stdoutWriter.CloseWithError(err)
 	}()
 
-	sh.out = bufio.NewReaderSize(sh.stdoutReader, 64<<10)
+	sh.stdout = bufio.NewReaderSize(sh.stdoutReader, 64<<10)
 	if err = sh.session.Start(line); errors.Is(err, io.EOF) {
 		return errCommandNotRun
 	}
@@ -176,7 +178,7 @@ func (sh *shell) drainStderr(ctx context.Context) {
 		close(all)
 	}()
 
-	timer := time.NewTimer(stderrTimeout)
+	timer := time.NewTimer(stderrDrainTimeout)
 	defer timer.Stop()
 
 	select {
@@ -190,7 +192,7 @@ func (sh *shell) drainStderr(ctx context.Context) {
 // after the script's output.
 func (sh *shell) startScript(body string, args []string) (end string, err error) {
 	text, begin, end := frameScript(body, args)
-	if _, err := io.WriteString(sh.in, text); err != nil {
+	if _, err := io.WriteString(sh.stdin, text); err != nil {
 		return "", err
 	}
 	return end, sh.skipToMark(begin)
@@ -199,7 +201,7 @@ func (sh *shell) startScript(body string, args []string) (end string, err error)
 // frameScript builds the text to send to the shell to run "body". It also returns the marks that the shell will
 // print before and after the output.
 func frameScript(body string, args []string) (text, begin, end string) {
-	begin, end = newMark(), newMark()
+	begin, end = newRandomMarker(), newRandomMarker()
 	var b strings.Builder
 	b.WriteString("set --")
 	for _, a := range args {
@@ -214,7 +216,7 @@ func frameScript(body string, args []string) (text, begin, end string) {
 func (sh *shell) skipToMark(mark string) error {
 	read := 0
 	for {
-		line, err := sh.out.ReadSlice('\n')
+		line, err := sh.stdout.ReadSlice('\n')
 		read += len(line)
 		if strings.HasSuffix(strings.TrimRight(string(line), "\r\n"), mark) {
 			return nil
@@ -229,7 +231,7 @@ func (sh *shell) skipToMark(mark string) error {
 			return err
 		}
 
-		if read > maxStartupOutput {
+		if read > maxStartupOutputBytes {
 			return errEndlessOutput
 		}
 	}
@@ -245,14 +247,14 @@ func (sh *shell) collectOutput(r *hostshell.Result, mark string, limit int64) er
 	take := func(b []byte) {
 		remaining := limit - int64(len(r.Stdout))
 		if int64(len(b)) > remaining {
-			b, r.Truncated = b[:max(remaining, 0)], true
+			b, r.StdoutTruncated = b[:max(remaining, 0)], true
 		}
 		r.Stdout = append(r.Stdout, b...)
 	}
 
 	buf := make([]byte, 32<<10)
 	for {
-		n, err := sh.out.Read(buf)
+		n, err := sh.stdout.Read(buf)
 		keep = append(keep, buf[:n]...)
 		if i := bytes.Index(keep, end); i >= 0 {
 			if j := bytes.IndexByte(keep[i+len(end):], '\n'); j >= 0 {
@@ -313,15 +315,15 @@ func (t *tailBuffer) String() string {
 	return string(t.b)
 }
 
-// stderrTimeout is how long to wait for the rest of standard error after standard output has ended.
+// stderrDrainTimeout is how long to wait for the rest of standard error after standard output has ended.
 // The standard error of a script ends with a mark. If a wrapper on the host drops standard error,
 // the mark never arrives, and every script takes this much longer.
-const stderrTimeout = 2 * time.Second
+const stderrDrainTimeout = 2 * time.Second
 
-// awaitMark waits for the mark and returns the text before it.
-func (t *tailBuffer) awaitMark(mark string) (string, error) {
+// takeUntilMark waits for the mark and returns the text before it.
+func (t *tailBuffer) takeUntilMark(mark string) (string, error) {
 	late := false
-	timer := time.AfterFunc(stderrTimeout, func() {
+	timer := time.AfterFunc(stderrDrainTimeout, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		late = true

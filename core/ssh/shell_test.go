@@ -38,7 +38,7 @@ func (endless) Read(p []byte) (int, error) {
 func TestEndlessExitStatusIsRefused(t *testing.T) {
 	const most = 16 << 20
 	out := &counted{r: io.MultiReader(strings.NewReader("hello\nend "), io.LimitReader(endless{}, most))}
-	sh := &shell{out: bufio.NewReader(out)}
+	sh := &shell{stdout: bufio.NewReader(out)}
 	if err := sh.collectOutput(&hostshell.Result{}, "end", 1<<20); err == nil || out.n > 1<<20 {
 		t.Errorf("%d bytes were kept, %v", out.n, err)
 	}
@@ -50,10 +50,10 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 	content := "first 100%\nit's\\second\n\x00\xff"
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
-	body := scriptText(hostshell.Script{Input: []byte(content), Body: hostshell.ReplaceScript})
+	body := scriptWithStdin(hostshell.Script{InlineStdin: []byte(content), Body: hostshell.ReplaceFileScript})
 	text, _, _ := frameScript(body, []string{file, "0600", "077"})
 
-	shell := fmt.Sprintf(shellCommand, newMark(), "")
+	shell := fmt.Sprintf(shellCommand, newRandomMarker(), "")
 	for _, old := range []string{"", "old", content} {
 		check := func(when, want string) {
 			t.Helper()

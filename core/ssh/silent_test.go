@@ -32,7 +32,7 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 	}
 	t.Cleanup(func() { c.Close() })
 
-	if err := c.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := c.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
@@ -40,7 +40,7 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 }
 
 // inProcess returns the parameters for one connection to such a server, which offers these algorithms.
-func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)) (_ fleetssh.Params, hangUp func()) {
+func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)) (_ fleetssh.DialParams, hangUp func()) {
 	t.Helper()
 	_, k, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -89,7 +89,7 @@ func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)
 	}
 
 	config := &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: 22, User: "dana"}
-	return fleetssh.Params{Dial: dial, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf, Config: config}, func() { server.Close() }
+	return fleetssh.DialParams{Dial: dial, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf, Config: config}, func() { server.Close() }
 }
 
 // A host that was taken over can answer keepalives and nothing else.
@@ -100,9 +100,12 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 		"no program": func(c ssh.NewChannel) { c.Accept() },
 	} {
 		for what, do := range map[string]func(context.Context, *fleetssh.Conn) error{
-			"run":    func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.Run(ctx, script); return err },
-			"stream": func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.OpenStream(ctx, script); return err },
-			"sftp":   func(ctx context.Context, c *fleetssh.Conn) error { return c.CheckSFTP(ctx) },
+			"run": func(ctx context.Context, c *fleetssh.Conn) error { _, err := c.Run(ctx, script); return err },
+			"stream": func(ctx context.Context, c *fleetssh.Conn) error {
+				_, err := c.OpenScriptStream(ctx, script)
+				return err
+			},
+			"sftp": func(ctx context.Context, c *fleetssh.Conn) error { return c.CheckSFTP(ctx) },
 			"upload": func(ctx context.Context, c *fleetssh.Conn) error {
 				_, err := c.Upload(ctx, "x", strings.NewReader("x"), 1, nil)
 				return err
@@ -118,7 +121,7 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 				go func() { ended <- do(ctx, c) }()
 				select {
 				case err := <-ended:
-					if err == nil || fault.Of(err).Exit == 0 {
+					if err == nil || fault.Of(err).ExitStatus == 0 {
 						t.Errorf("got %v, want an error with exit other than 0", err)
 					}
 				case <-time.After(30 * time.Second):
@@ -133,7 +136,7 @@ func TestKeepaliveEndsWithConnection(t *testing.T) {
 	c, hangUp := silent(t, func(ssh.NewChannel) {})
 	hangUp()
 	<-c.Done()
-	if c.CheckAlive(time.Minute) {
+	if c.PingOrClose(time.Minute) {
 		t.Error("a connection that the server has closed answers a keepalive")
 	}
 }

@@ -12,18 +12,18 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// OpenStream starts a script and returns its standard input and output as a connection. It
+// OpenScriptStream starts a script and returns its standard input and output as a connection. It
 // is used if the server refuses channels to UNIX sockets: the script then runs a bridge
 // to the socket.
-func (c *Conn) OpenStream(ctx context.Context, s hostshell.Script) (net.Conn, error) {
-	if err := c.checkConfirmed(); err != nil {
+func (c *Conn) OpenScriptStream(ctx context.Context, s hostshell.Script) (net.Conn, error) {
+	if err := c.checkHostKeyConfirmed(); err != nil {
 		return nil, err
 	}
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
 	sh, err := c.openShell(ctx)
 	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) && !c.UsesSudo() {
-		return c.openSiblingStream(ctx, s, err)
+		return c.openExtraConnStream(ctx, s, err)
 	}
 	if err != nil {
 		return nil, err
@@ -52,33 +52,33 @@ type streamAddr string
 func (streamAddr) Network() string  { return "ssh" }
 func (a streamAddr) String() string { return string(a) }
 
-var errDeadline = errors.New("deadlines are not supported on an SSH stream")
+var errDeadlineUnsupported = errors.New("deadlines are not supported on an SSH stream")
 
-func (s *shellConn) Read(b []byte) (int, error)       { return s.out.Read(b) }
-func (s *shellConn) Write(b []byte) (int, error)      { return s.in.Write(b) }
-func (s *shellConn) CloseWrite() error                { return s.in.Close() }
+func (s *shellConn) Read(b []byte) (int, error)       { return s.stdout.Read(b) }
+func (s *shellConn) Write(b []byte) (int, error)      { return s.stdin.Write(b) }
+func (s *shellConn) CloseWrite() error                { return s.stdin.Close() }
 func (s *shellConn) Close() error                     { s.close(); return nil }
 func (s *shellConn) LocalAddr() net.Addr              { return s.addr }
 func (s *shellConn) RemoteAddr() net.Addr             { return s.addr }
-func (s *shellConn) SetDeadline(time.Time) error      { return errDeadline }
-func (s *shellConn) SetReadDeadline(time.Time) error  { return errDeadline }
-func (s *shellConn) SetWriteDeadline(time.Time) error { return errDeadline }
+func (s *shellConn) SetDeadline(time.Time) error      { return errDeadlineUnsupported }
+func (s *shellConn) SetReadDeadline(time.Time) error  { return errDeadlineUnsupported }
+func (s *shellConn) SetWriteDeadline(time.Time) error { return errDeadlineUnsupported }
 
-// maxSiblings is the maximum number of additional SSH connections that a Conn opens in siblingStream.
-const maxSiblings = 8
+// maxExtraConns is the maximum number of additional SSH connections that a Conn opens in openExtraConnStream.
+const maxExtraConns = 8
 
-// openSiblingStream opens a stream over an additional connection to the same host. It is used if the
+// openExtraConnStream opens a stream over an additional connection to the same host. It is used if the
 // server refuses another session on the existing connection, either because MaxSessions is reached
 // or because the server, like tinyssh, allows only one.
-func (c *Conn) openSiblingStream(ctx context.Context, s hostshell.Script, refused error) (net.Conn, error) {
+func (c *Conn) openExtraConnStream(ctx context.Context, s hostshell.Script, refused error) (net.Conn, error) {
 	select {
-	case c.siblingSlots <- struct{}{}:
+	case c.extraConnSlots <- struct{}{}:
 	default:
 		return nil, refused
 	}
 
-	free := sync.OnceFunc(func() { <-c.siblingSlots })
-	p := c.params
+	free := sync.OnceFunc(func() { <-c.extraConnSlots })
+	p := c.dialParams
 	p.IgnorePins = false
 	c.notef("the SSH server of %s refused another session on this connection (MaxSessions), so fleet is opening another connection", c.Config)
 
@@ -89,11 +89,11 @@ func (c *Conn) openSiblingStream(ctx context.Context, s hostshell.Script, refuse
 	}
 
 	end := func() { other.Close(); free() }
-	if err := other.checkConfirmed(); err != nil {
+	if err := other.checkHostKeyConfirmed(); err != nil {
 		end()
 		return nil, err
 	}
-	defer other.closeIfStuck(ctx)()
+	defer other.closeIfCancelHangs(ctx)()
 
 	sh, err := other.openShell(ctx)
 	if err != nil {
@@ -116,21 +116,21 @@ func (c *Conn) openSiblingStream(ctx context.Context, s hostshell.Script, refuse
 		defer end()
 		defer sh.close()
 		select {
-		case <-c.closed:
+		case <-c.closeCalled:
 		case <-c.ended:
 		case <-gone:
 		}
 	})
 
-	return &siblingStream{shellConn: shellConn{shell: sh, addr: streamAddr(c.Config.String())}, onClose: sync.OnceFunc(func() { close(gone) })}, nil
+	return &extraConnStream{shellConn: shellConn{shell: sh, addr: streamAddr(c.Config.String())}, onClose: sync.OnceFunc(func() { close(gone) })}, nil
 }
 
-type siblingStream struct {
+type extraConnStream struct {
 	shellConn
 	onClose func()
 }
 
-func (s *siblingStream) Close() error {
+func (s *extraConnStream) Close() error {
 	err := s.shellConn.Close()
 	s.onClose()
 	return err

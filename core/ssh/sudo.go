@@ -26,7 +26,7 @@ import (
 //
 //  1. BecomeRoot starts a shell through sudo. All scripts then take turns in that shell. This needs no program of fleet
 //     on the host, so it serves the first steps of an install.
-//  2. StartGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/relay).
+//  2. StartSudoGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/relay).
 //     All further shells and streams are channels of the inner connection. The shell lives on, and so does its install lock.
 //
 // After BecomeRoot, no script runs in the person's account. The password is sent only after sudo's prompt, and only once,
@@ -35,21 +35,21 @@ import (
 // sudoTimeout leaves time to approve a second factor on a phone.
 const sudoTimeout = time.Minute
 
-// rootAccess is how far a connection has come through sudo.
-type rootAccess struct {
-	mu      sync.Mutex // held during a stage
-	granted atomic.Bool
-	gateway atomic.Pointer[ssh.Client]
+// sudoState is how far a connection has come through sudo.
+type sudoState struct {
+	mu            sync.Mutex // held during a stage
+	hasRootShell  atomic.Bool
+	gatewayClient atomic.Pointer[ssh.Client]
 }
 
-// rootPreamble drops what sudo may have kept of the person's environment. It follows the rules of shellCommand.
-const rootPreamble = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
+// resetRootEnvScript drops what sudo may have kept of the person's environment. It follows the rules of shellCommand.
+const resetRootEnvScript = `cd /; sudo_path=$PATH; export PATH=/usr/sbin:/usr/bin:/sbin:/bin; ` +
 	`unset LC_ALL TMPDIR SSH_AUTH_SOCK XDG_DATA_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS; `
 
-// writableScript prints the name of a missing tool, or else the directories on the way to $1 that another account can
+// findWritableDirsScript prints the name of a missing tool, or else the directories on the way to $1 that another account can
 // change. It is a part of sudo's command line, which saves a round trip and a process, so it
 // follows the rules of shellCommand too.
-const writableScript = `for t in dd find; do command -v $t >/dev/null || { echo $t; exit; }; done; ` +
+const findWritableDirsScript = `for t in dd find; do command -v $t >/dev/null || { echo $t; exit; }; done; ` +
 	`d=$1; set --; while [ -n "$d" ]; do if [ -e "$d" ]; then set -- "$@" "$d"; fi; d=${d%/*}; done; ` +
 	`find -H "$@" -prune "(" -perm -020 -o -perm -002 ")" -print -o -user 0 -o -print`
 
@@ -63,29 +63,29 @@ const sudoCommand = `exec sh -c 'set +efuC; n=$1; m=$2; shift 2; exec 3>&1 4<&0 
 	`env LC_ALL=C sh -c 'echo $$ >&2; exec sudo -S -p "$0$IFS" -H -u root -- "$@"' %[2]s /bin/`
 
 // UsesSudo reports whether BecomeRoot has succeeded.
-func (c *Conn) UsesSudo() bool { return c.root.granted.Load() }
+func (c *Conn) UsesSudo() bool { return c.sudo.hasRootShell.Load() }
 
-// Fingerprint returns the fingerprint of the host key.
-func (c *Conn) Fingerprint() string {
+// HostKeyFingerprint returns the fingerprint of the host key.
+func (c *Conn) HostKeyFingerprint() string {
 	return ssh.FingerprintSHA256(hostkey.UnwrapCertificate(c.HostKey))
 }
 
 // BecomeRoot makes all later work on the connection root's. It must precede all scripts, and does nothing if it has succeeded
 // before. Without a password, the error has the code wire.CodeSudoPassword if sudo wants one.
 func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) error {
-	c.root.mu.Lock()
-	defer c.root.mu.Unlock()
+	c.sudo.mu.Lock()
+	defer c.sudo.mu.Unlock()
 
-	if err := c.checkConfirmed(); err != nil || c.UsesSudo() {
+	if err := c.checkHostKeyConfirmed(); err != nil || c.UsesSudo() {
 		return err
 	}
-	if password != nil && password.HostKey != c.Fingerprint() {
+	if password != nil && password.HostKey != c.HostKeyFingerprint() {
 		return fault.New(fault.HostKey, "host_key_changed", "the host key of %s is not the one you approved to receive your sudo password", c.Config)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
 	session, release, err := c.openSession(ctx)
 	if err != nil {
@@ -95,25 +95,25 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 	sh := newShell(session, release)
 	defer context.AfterFunc(ctx, sh.close)()
 
-	checked := newMark()
-	check := inlineScript(hostshell.Script{Args: []string{agentpath.RootDataDir}, Body: writableScript}, checked)
-	if err = c.startSudo(ctx, sh, password, check); err == nil {
-		err = c.checkRootDirs(ctx, sh, checked)
+	checked := newRandomMarker()
+	check := inlineScript(hostshell.Script{Args: []string{agentpath.RootDataDir}, Body: findWritableDirsScript}, checked)
+	if err = c.startRootShell(ctx, sh, password, check); err == nil {
+		err = c.checkRootDirsSecure(ctx, sh, checked)
 	}
 	if err != nil {
 		sh.close()
 		return err
 	}
 
-	c.root.granted.Store(true)
-	c.putShell(sh)
+	c.sudo.hasRootShell.Store(true)
+	c.keepIdleOrClose(sh)
 	return nil
 }
 
-// startSudo starts root's shell, which runs the commands "first" as soon as it is ready.
-func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPassword, first string) error {
-	ready := newMark()
-	prompts := &sudoPromptWatcher{shell: sh, mark: newMark()}
+// startRootShell starts root's shell, which runs the commands "first" as soon as it is ready.
+func (c *Conn) startRootShell(ctx context.Context, sh *shell, password *wire.SudoPassword, first string) error {
+	ready := newRandomMarker()
+	prompts := &sudoPromptWatcher{shell: sh, promptMarker: newRandomMarker()}
 	if password != nil {
 		prompts.maxAnswers = 1
 		prompts.password.Store(password)
@@ -121,7 +121,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 	}
 
 	sh.session.Stderr = prompts
-	err := sh.start(fmt.Sprintf(sudoCommand, prompts.maxAnswers+1, prompts.mark) + fmt.Sprintf(shellCommand, ready, rootPreamble+first))
+	err := sh.start(fmt.Sprintf(sudoCommand, prompts.maxAnswers+1, prompts.promptMarker) + fmt.Sprintf(shellCommand, ready, resetRootEnvScript+first))
 	if err == nil {
 		err = sh.skipToMark(ready)
 	}
@@ -134,7 +134,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		sh.drainStderr(ctx)
 	}
 
-	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")
+	said := strings.ReplaceAll(sh.stderr.String(), prompts.promptMarker, "")
 	switch {
 	case mentionsExpiredPassword(said):
 		return c.passwordExpiredError(fault.Unreachable, wire.CodeSudoRefused)
@@ -146,11 +146,11 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		return c.noShellError(ctx, err, sh)
 	}
 
-	return sudoRefusal(c.Config.String(), c.Config.User, said)
+	return explainSudoFailure(c.Config.String(), c.Config.User, said)
 }
 
-// sudoRefusal explains the standard error of a sudo that has failed. sudo has the same exit status for all failures.
-func sudoRefusal(login, user, said string) error {
+// explainSudoFailure explains the standard error of a sudo that has failed. sudo has the same exit status for all failures.
+func explainSudoFailure(login, user, said string) error {
 	switch {
 	case strings.Contains(said, "must have a tty"):
 		return fault.New(fault.Unreachable, wire.CodeSudoRefused, "sudo at %s requires a terminal (requiretty)", login).
@@ -168,16 +168,16 @@ func sudoRefusal(login, user, said string) error {
 
 // sudoPromptWatcher receives sudo's standard error. It gives up at the first prompt that it cannot answer.
 type sudoPromptWatcher struct {
-	shell      *shell
-	mark       string
-	password   atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
-	maxAnswers int                               // 1 with a password, and otherwise 0
-	gaveUp     atomic.Bool
+	shell        *shell
+	promptMarker string
+	password     atomic.Pointer[wire.SudoPassword] // nil once it is sent, or not needed any more
+	maxAnswers   int                               // 1 with a password, and otherwise 0
+	gaveUp       atomic.Bool
 }
 
 func (p *sudoPromptWatcher) Write(b []byte) (int, error) {
 	p.shell.stderr.Write(b)
-	switch count := strings.Count(p.shell.stderr.String(), p.mark); {
+	switch count := strings.Count(p.shell.stderr.String(), p.promptMarker); {
 	case count == 0 || p.shell.ready.Load():
 	case count > p.maxAnswers:
 		p.gaveUp.Store(true)
@@ -185,7 +185,7 @@ func (p *sudoPromptWatcher) Write(b []byte) (int, error) {
 	default:
 		if password := p.password.Swap(nil); password != nil {
 			line := slices.Concat(password.Text, []byte{'\n'})
-			p.shell.in.Write(line) // after a failure, the shell does not become ready
+			p.shell.stdin.Write(line) // after a failure, the shell does not become ready
 			clear(line)
 		}
 	}
@@ -193,10 +193,10 @@ func (p *sudoPromptWatcher) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// checkRootDirs keeps root from running a program that another account could have replaced. It reads the output of
-// writableScript, up to the mark "end".
-func (c *Conn) checkRootDirs(ctx context.Context, sh *shell, end string) error {
-	out, err := hostshell.OutputOf(sh.readResult(end, 4<<10))
+// checkRootDirsSecure keeps root from running a program that another account could have replaced. It reads the output of
+// findWritableDirsScript, up to the mark "end".
+func (c *Conn) checkRootDirsSecure(ctx context.Context, sh *shell, end string) error {
+	out, err := hostshell.StdoutOrError(sh.readResult(end, 4<<10))
 	if err != nil {
 		return c.scriptError(ctx, err, sh)
 	}
@@ -226,18 +226,18 @@ for p in "$1/current/fleet-plugins" "$1"/versions/*/fleet-plugins; do
 done
 echo "$found"`
 
-// StartGateway begins the second stage, unless it has begun or the connection does not use sudo. A secret must not be sent
+// StartSudoGateway begins the second stage, unless it has begun or the connection does not use sudo. A secret must not be sent
 // before, because sudo may log its input.
-func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
-	c.root.mu.Lock()
-	defer c.root.mu.Unlock()
+func (c *Conn) StartSudoGateway(ctx context.Context, dirs agentpath.Dirs) error {
+	c.sudo.mu.Lock()
+	defer c.sudo.mu.Unlock()
 
 	switch {
 	case !c.UsesSudo():
 		return nil
 	case dirs.Data != agentpath.RootDataDir:
 		return fault.New(fault.Refused, "data_unusable", "with sudo, fleet can only reach the agent in %s, not one in %q", agentpath.RootDataDir, dirs.Data)
-	case c.root.gateway.Load() != nil:
+	case c.sudo.gatewayClient.Load() != nil:
 		return nil
 	}
 
@@ -245,7 +245,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.client.Close() })()
 
-	sh, _, err := c.takeShell(ctx)
+	sh, _, err := c.takeOrOpenShell(ctx)
 	if err != nil {
 		c.client.Close()
 		return err
@@ -253,7 +253,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 
 	answer, err := runGatewayScript(sh, dirs)
 	if err == nil && answer != wire.GatewayReady {
-		c.putShell(sh)
+		c.keepIdleOrClose(sh)
 		return c.noGatewayError(answer)
 	}
 	if err == nil {
@@ -273,7 +273,7 @@ func runGatewayScript(sh *shell, dirs agentpath.Dirs) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	line, err := sh.out.ReadSlice('\n')
+	line, err := sh.stdout.ReadSlice('\n')
 	answer := string(line)
 	if err == nil && answer != wire.GatewayReady {
 		_, err = sh.readResult(end, 0)
@@ -282,7 +282,7 @@ func runGatewayScript(sh *shell, dirs agentpath.Dirs) (string, error) {
 }
 
 func (c *Conn) noGatewayError(answer string) error {
-	install := hostshell.CommandLine(append([]string{"fleet", "install", "--sudo"}, c.params.TrustArgs...))
+	install := hostshell.CommandLine(append([]string{"fleet", "install", "--sudo"}, c.dialParams.TrustCommandArgs...))
 	if answer == "old\n" {
 		return tooold.Agent(c.Config.Alias, "to be reached through sudo").WithHint("%s", install)
 	}
@@ -297,7 +297,7 @@ func (c *Conn) logInAtGateway(sh *shell) error {
 		return err
 	}
 
-	c.root.gateway.Store(ssh.NewClient(conn, channels, requests))
+	c.sudo.gatewayClient.Store(ssh.NewClient(conn, channels, requests))
 	sh.onClose() // from now on, only the gateway's sessions count
 	c.wg.Go(func() {
 		conn.Wait()
@@ -307,10 +307,10 @@ func (c *Conn) logInAtGateway(sh *shell) error {
 	return nil
 }
 
-// channelOpener returns the client that opens sessions and streams. In the first stage it refuses, as a server with one
+// clientForChannels returns the client that opens sessions and streams. In the first stage it refuses, as a server with one
 // session does, so that scripts wait for root's shell.
-func (c *Conn) channelOpener() (*ssh.Client, error) {
-	switch gateway := c.root.gateway.Load(); {
+func (c *Conn) clientForChannels() (*ssh.Client, error) {
+	switch gateway := c.sudo.gatewayClient.Load(); {
 	case gateway != nil:
 		return gateway, nil
 	case !c.UsesSudo():
@@ -322,23 +322,23 @@ func (c *Conn) channelOpener() (*ssh.Client, error) {
 }
 
 // dialThroughSudo opens a stream to one of the agent's sockets, which the gateway knows by their names.
-func (a *AgentSocket) dialThroughSudo(ctx context.Context, socket string) (net.Conn, error) {
+func (a *AgentdDialer) dialThroughSudo(ctx context.Context, socket string) (net.Conn, error) {
 	// Callers poll the agent with short deadlines, and an interrupted start would end the connection.
-	if err := a.conn.StartGateway(context.WithoutCancel(ctx), a.dirs); err != nil {
+	if err := a.conn.StartSudoGateway(context.WithoutCancel(ctx), a.dirs); err != nil {
 		return nil, err
 	}
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
-		if ended := a.conn.sudoEndedError(err); ended != nil {
+		if ended := a.conn.sudoRevokedError(err); ended != nil {
 			return nil, ended
 		}
-		return nil, cmp.Or(a.checkSocket(ctx, socket), a.agentDownError())
+		return nil, cmp.Or(a.checkSocketExists(ctx, socket), a.agentDownError())
 	}
 	return conn, err
 }
 
-// sudoEndedError explains why the gateway has refused a channel, if sudo is the reason. Otherwise it returns nil.
-func (c *Conn) sudoEndedError(err error) error {
+// sudoRevokedError explains why the gateway has refused a channel, if sudo is the reason. Otherwise it returns nil.
+func (c *Conn) sudoRevokedError(err error) error {
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
 	if !refused || refusal.Reason != ssh.Prohibited || !c.UsesSudo() {
 		return nil

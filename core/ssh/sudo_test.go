@@ -10,7 +10,7 @@ import (
 )
 
 func TestDirectoriesThatOthersCanChangeAreFound(t *testing.T) {
-	if strings.ContainsAny(rootPreamble+writableScript, "!'\n") {
+	if strings.ContainsAny(resetRootEnvScript+findWritableDirsScript, "!'\n") {
 		t.Error("a login shell could change sudo's command line")
 	}
 	if os.Geteuid() != 0 {
@@ -32,7 +32,7 @@ func TestDirectoriesThatOthersCanChangeAreFound(t *testing.T) {
 		if err := errors.Join(os.Chmod(dir, c.mode), os.Chown(dir, c.owner, 0)); err != nil {
 			t.Fatal(err)
 		}
-		out, err := exec.Command("sh", "-c", writableScript, "sh", dir+"/missing").Output()
+		out, err := exec.Command("sh", "-c", findWritableDirsScript, "sh", dir+"/missing").Output()
 		if err != nil || slices.Contains(strings.Split(string(out), "\n"), dir) != c.found {
 			t.Errorf("%s: got %q and %v", c.name, out, err)
 		}

@@ -20,7 +20,7 @@ func TestSudoPasswordGoesOnlyToApprovedHost(t *testing.T) { // R5
 		t.Errorf("password for another host: got %v, want host_key_changed", err)
 	}
 
-	password.HostKey = conn.Fingerprint()
+	password.HostKey = conn.HostKeyFingerprint()
 	if err := conn.BecomeRoot(t.Context(), password); err != nil {
 		t.Fatal(err)
 	}

@@ -21,20 +21,20 @@ import (
 // transportHost handles a transport plugin's callbacks for one connection: requests such as host key checks
 // while dialing, and status reports afterwards.
 type transportHost struct {
-	route   *Route
-	proxy   *proxyLogin
-	dir     string // the directory for the ssh-agent sockets
-	hopByID map[string]*hop
-	hops    []*hop
+	route      *Route
+	proxyLogin *proxyLogin
+	socketDir  string // the directory for the ssh-agent sockets
+	hopByID    map[string]*hop
+	jumpHosts  []*hop
 
 	verifyMu sync.Mutex // held while a key is checked, so that a person is asked about one key at a time
 
-	mu         sync.Mutex
-	dialDone   bool  // dialing has finished, so further requests from the plugin are refused
-	firstErr   error // the first error detected by fleet itself rather than by the plugin
-	lostHop    *hop
-	lostReason string
-	lost       chan struct{} // closed when the plugin has reported a lost connection
+	mu            sync.Mutex
+	dialDone      bool  // dialing has finished, so further requests from the plugin are refused
+	firstLocalErr error // the first error detected by fleet itself rather than by the plugin
+	lostHop       *hop
+	lostReason    string
+	lossReported  chan struct{} // closed when the plugin has reported a lost connection
 }
 
 // hop is a jump host or the target. The transport plugin logs in only to jump hosts, but it can report a lost
@@ -43,12 +43,12 @@ type hop struct {
 	id   string
 	peer *Peer // nil for the target, because Conn handles that login itself
 	conf *sshconfig.Config
-	// loginID is sdk.Hop.Login. accountID identifies the jump host in a RefusalCache, and does not depend on its pins.
-	loginID, accountID string
+	// sharedLoginDigest is sdk.Hop.Login. refusalCacheKey identifies the jump host in a RefusalCache, and does not depend on its pins.
+	sharedLoginDigest, refusalCacheKey string
 
 	mu          sync.Mutex
 	acceptedKey ssh.PublicKey
-	agent       *hopagent.Server
+	sshAgent    *hopagent.Server
 }
 
 func (h *hop) String() string {
@@ -61,51 +61,51 @@ func (h *hop) String() string {
 	return h.conf.String()
 }
 
-// refusedLogin reports whether a transport's reason for a failure means that this jump host refused the login.
-func (h *hop) refusedLogin(reason string) bool {
+// isLoginRefusal reports whether a transport's reason for a failure means that this jump host refused the login.
+func (h *hop) isLoginRefusal(reason string) bool {
 	return h.peer != nil && (strings.Contains(reason, "Permission denied (") || strings.Contains(reason, sshlogin.TooMany))
 }
 
-func (h *hop) hostKey() ssh.PublicKey {
+func (h *hop) acceptedHostKey() ssh.PublicKey {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.acceptedKey
 }
 
 func newTransportHost(r *Route) (*transportHost, error) {
-	h := &transportHost{route: r, proxy: &proxyLogin{route: r}, hopByID: map[string]*hop{}, lost: make(chan struct{})}
+	h := &transportHost{route: r, proxyLogin: &proxyLogin{route: r}, hopByID: map[string]*hop{}, lossReported: make(chan struct{})}
 	hostKeyIDs := HostKeyIDs(r.Chain)
 	for i, c := range r.Chain.Jumps {
-		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.agentQueues, r.Notef)
+		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.sshAgentQueues, r.Notef)
 		if err != nil {
 			return nil, err
 		}
 
-		p.IsJumpHost, p.keySearch = true, r.keySearch
-		p.auth.isJumpHost = true
-		p.auth.pkcs11Provider = r.Chain.PKCS11Providers[c.Alias]
-		if len(r.Chain.Args) > i {
-			p.TrustArgs = r.Chain.Args[i]
+		p.IsJumpHost, p.fingerprintSearch = true, r.fingerprintSearch
+		p.keyLoader.isJumpHost = true
+		p.keyLoader.pkcs11Provider = r.Chain.PKCS11Providers[c.Alias]
+		if len(r.Chain.TrustArgsByHop) > i {
+			p.TrustCommandArgs = r.Chain.TrustArgsByHop[i]
 		}
 
 		one := &hop{id: fmt.Sprintf("jump-%d", i+1), peer: p, conf: c}
-		h.hops = append(h.hops, one)
+		h.jumpHosts = append(h.jumpHosts, one)
 		h.hopByID[one.id] = one
 	}
 
-	h.hopByID[targetID] = &hop{id: targetID, conf: r.Chain.Target}
-	return h, h.assignLoginIDs()
+	h.hopByID[targetHopID] = &hop{id: targetHopID, conf: r.Chain.Target}
+	return h, h.computeHopDigests()
 }
 
-// close stops the ssh-agents that were started for the dial, and refuses further questions from the plugin.
-func (h *transportHost) close() {
+// endDial stops the ssh-agents that were started for the dial, and refuses further questions from the plugin.
+func (h *transportHost) endDial() {
 	h.mu.Lock()
 	h.dialDone = true
 	h.mu.Unlock()
 
-	for _, one := range h.hops {
+	for _, one := range h.jumpHosts {
 		one.mu.Lock()
-		agent := one.agent
+		agent := one.sshAgent
 		one.mu.Unlock()
 		if agent != nil {
 			if err := agent.Close(); err != nil {
@@ -116,8 +116,8 @@ func (h *transportHost) close() {
 	}
 }
 
-// jumpHost returns the jump host with the given ID, as assigned by targetOf.
-func (h *transportHost) jumpHost(id string) (*hop, error) {
+// jumpHostByID returns the jump host with the given ID, as assigned by sdkTargetOf.
+func (h *transportHost) jumpHostByID(id string) (*hop, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	one := h.hopByID[id]
@@ -136,40 +136,40 @@ func (h *transportHost) Resolve(context.Context, string) (sdk.Resolved, error) {
 }
 
 func (h *transportHost) HostKeyAlgorithms(_ context.Context, id string) ([]string, error) {
-	one, err := h.jumpHost(id)
+	one, err := h.jumpHostByID(id)
 	if err != nil {
 		return nil, err
 	}
 
 	// A transport asks this before it connects, also after it has waited for another connection's login.
-	if err := h.route.Refusals.findHop(one); err != nil {
-		return nil, h.recordRefusal(one, err)
+	if err := h.route.LoginRefusals.errorForHop(one); err != nil {
+		return nil, h.recordLocalError(one, err)
 	}
 
 	algorithms, err := one.peer.HostKeyAlgorithms()
 	if err != nil {
-		return nil, h.recordRefusal(one, err)
+		return nil, h.recordLocalError(one, err)
 	}
 
 	return algorithms, nil
 }
 
-// recordRefusal records why fleet rejected a hop. The person sees this error instead of the one that the transport
+// recordLocalError records why fleet rejected a hop. The person sees this error instead of the one that the transport
 // plugin returns.
-func (h *transportHost) recordRefusal(one *hop, err error) error {
+func (h *transportHost) recordLocalError(one *hop, err error) error {
 	if f := fault.Of(err); f != nil && !strings.Contains(f.Msg, "jump host ") {
-		err = &fault.Error{Code: f.Code, Exit: f.Exit, Msg: fmt.Sprintf("jump host %s: %s", one.conf, f.Msg), Hint: f.Hint}
+		err = &fault.Error{Code: f.Code, ExitStatus: f.ExitStatus, Msg: fmt.Sprintf("jump host %s: %s", one.conf, f.Msg), Hint: f.Hint}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.firstErr == nil {
-		h.firstErr = err
+	if h.firstLocalErr == nil {
+		h.firstLocalErr = err
 	}
 	return err
 }
 
 func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byte, _ string) error {
-	one, err := h.jumpHost(id)
+	one, err := h.jumpHostByID(id)
 	if err != nil {
 		return err
 	}
@@ -182,30 +182,30 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 	h.verifyMu.Lock()
 	defer h.verifyMu.Unlock()
 
-	if before := one.hostKey(); before != nil {
+	if before := one.acceptedHostKey(); before != nil {
 		if string(before.Marshal()) != string(key.Marshal()) {
-			return h.recordRefusal(one, errors.New("the host key changed during the dial"))
+			return h.recordLocalError(one, errors.New("the host key changed during the dial"))
 		}
 		return nil
 	}
 
-	for _, nearer := range h.hops {
+	for _, nearer := range h.jumpHosts {
 		if nearer == one {
 			break
 		}
-		if nearer.hostKey() == nil {
+		if nearer.acceptedHostKey() == nil {
 			return fmt.Errorf("%w: the host key of %s must be checked first", sdk.ErrInvalid, nearer)
 		}
 	}
 
-	by, err := h.decideHostKey(ctx, one, key)
-	if h.route.OnJumpKey != nil {
-		h.route.OnJumpKey(one.peer.SeenKey(), by, err)
+	by, err := h.checkOrPinHostKey(ctx, one, key)
+	if h.route.OnJumpHostKey != nil {
+		h.route.OnJumpHostKey(one.peer.SeenHostKey(), by, err)
 	}
 	if err != nil {
-		err = h.recordRefusal(one, err)
-		if h.route.keySearch == nil && fault.Of(err).Code == "host_key_changed" {
-			h.route.Refusals.rememberHop(one, err)
+		err = h.recordLocalError(one, err)
+		if h.route.fingerprintSearch == nil && fault.Of(err).Code == "host_key_changed" {
+			h.route.LoginRefusals.rememberHop(one, err)
 		}
 		return err
 	}
@@ -217,16 +217,16 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 	return nil
 }
 
-// decideHostKey accepts a pinned host key, and asks Route.DecideHostKey about an unpinned one. It returns how the key was
+// checkOrPinHostKey accepts a pinned host key, and asks Route.DecideJumpHostKey about an unpinned one. It returns how the key was
 // confirmed, or "" if the key was already pinned.
-func (h *transportHost) decideHostKey(ctx context.Context, one *hop, key ssh.PublicKey) (by string, err error) {
-	if err := one.peer.CheckKey(key); err != nil || one.peer.Pinned {
+func (h *transportHost) checkOrPinHostKey(ctx context.Context, one *hop, key ssh.PublicKey) (by string, err error) {
+	if err := one.peer.CheckHostKey(key); err != nil || one.peer.WasPinned {
 		return "", err
 	}
-	if h.route.DecideHostKey == nil {
-		return "", unconfirmedKeyError(one.peer.SeenKey())
+	if h.route.DecideJumpHostKey == nil {
+		return "", unconfirmedKeyError(one.peer.SeenHostKey())
 	}
-	if by, err = h.route.DecideHostKey(ctx, one.peer.SeenKey()); err != nil {
+	if by, err = h.route.DecideJumpHostKey(ctx, one.peer.SeenHostKey()); err != nil {
 		return "", err
 	}
 
@@ -234,29 +234,29 @@ func (h *transportHost) decideHostKey(ctx context.Context, one *hop, key ssh.Pub
 		return by, nil
 	}
 
-	return by, one.peer.ConfirmHostKey(ctx, by)
+	return by, one.peer.PinHostKey(ctx, by)
 }
 
 func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error) {
-	one, err := h.jumpHost(id)
+	one, err := h.jumpHostByID(id)
 	if err != nil {
 		return "", err
 	}
 
-	path := filepath.Join(h.dir, "a"+strings.TrimPrefix(id, "jump-"))
+	path := filepath.Join(h.socketDir, "a"+strings.TrimPrefix(id, "jump-"))
 	one.mu.Lock()
 	defer one.mu.Unlock()
 
-	if one.agent == nil {
+	if one.sshAgent == nil {
 		keys := func() ([]ssh.Signer, error) {
 			signers, err := one.peer.LoginKeys()
 			if err != nil { // the plugin only learns that there are no keys, and would report a refused login
-				return nil, h.recordRefusal(one, err)
+				return nil, h.recordLocalError(one, err)
 			}
 			return signers, nil
 		}
-		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, AcceptedHostKey: one.hostKey, OnBind: one.peer.auth.setBinding,
-			OnRefused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
+		if one.sshAgent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, AcceptedHostKey: one.acceptedHostKey, OnSessionBind: one.peer.keyLoader.setSessionBinding,
+			OnRequestRefused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
 			return "", err
 		}
 	}
@@ -267,11 +267,11 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 func (h *transportHost) Progress(_ context.Context, message string) { h.route.Notef("%s", message) }
 
 func (h *transportHost) Output(_ context.Context, data []byte) {
-	h.proxy.scanOutput(string(data))
-	if h.route.Output != nil {
+	h.proxyLogin.scanForDenial(string(data))
+	if h.route.ProxyOutput != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		_, _ = h.route.Output.Write(data) // ignore the error: only a message is lost
+		_, _ = h.route.ProxyOutput.Write(data) // ignore the error: only a message is lost
 	}
 }
 
@@ -285,9 +285,9 @@ func (h *transportHost) Lost(_ context.Context, id, reason string) {
 		return
 	}
 	h.lostHop, h.lostReason = one, reason
-	close(h.lost)
-	if one.refusedLogin(reason) {
-		h.route.Refusals.rememberHop(one, cmp.Or(h.firstErr, one.peer.LoginRefusedError(reason)))
+	close(h.lossReported)
+	if one.isLoginRefusal(reason) {
+		h.route.LoginRefusals.rememberHop(one, cmp.Or(h.firstLocalErr, one.peer.LoginRefusedError(reason)))
 	}
 }
 

@@ -26,11 +26,11 @@ func TestTransportReportAboutTargetIsShown(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		h.Lost(context.Background(), targetID, reason)
+		h.Lost(context.Background(), targetHopID, reason)
 		f := fault.Of(h.explainDialError(context.Background(), errors.New("no stream")))
-		if f.Exit != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {
+		if f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {
 			t.Errorf(`%s: explain: got exit %d, message %s; want exit fault.Unreachable, message containing %q and message containing "proxy command"`,
-				reason, f.Exit, f.Msg, reason)
+				reason, f.ExitStatus, f.Msg, reason)
 		}
 	}
 }

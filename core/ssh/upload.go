@@ -24,13 +24,13 @@ const sftpStartTimeout = 10 * time.Second
 // back to cat. It returns the method used, "sftp" or "cat". The caller should upload to a temporary path,
 // verify the hash on the host, and then rename the file.
 func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size int64, progress func(sent int64)) (how string, err error) {
-	if err := c.checkConfirmed(); err != nil {
+	if err := c.checkHostKeyConfirmed(); err != nil {
 		return "", err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
 	err = c.uploadBySFTP(ctx, path, r, size, progress)
 	if err == nil {
@@ -55,7 +55,7 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 		}
 	}
 
-	if err := c.uploadCat(ctx, path, r, size, progress); err != nil {
+	if err := c.uploadByCat(ctx, path, r, size, progress); err != nil {
 		return "", err
 	}
 
@@ -68,15 +68,15 @@ func (c *Conn) uploadBySFTP(ctx context.Context, path string, r io.ReadSeeker, s
 		return c.uploadParallel(ctx, w, path, r.(io.ReaderAt), size, progress)
 	}
 
-	client, err := c.openSFTP(ctx, w.depth)
+	client, err := c.openSFTP(ctx, w.packetsInFlight)
 	if err != nil {
 		return &noSFTPError{err}
 	}
-	defer c.closeClients([]*sftp.Client{client}, true)
+	defer c.closeSFTPClients([]*sftp.Client{client}, true)
 
 	stop := context.AfterFunc(ctx, func() { client.Close() })
 	defer stop()
-	return uploadSFTP(client, path, r, size, progress)
+	return writeSFTPFile(client, path, r, size, progress)
 }
 
 // openSFTP starts a client that sends up to "depth" packets per file before it waits for an answer.
@@ -88,7 +88,7 @@ func (c *Conn) openSFTP(ctx context.Context, depth int) (*sftp.Client, error) {
 
 	ctx, cancel := context.WithTimeout(ctx, sftpStartTimeout)
 	defer cancel()
-	defer c.closeIfStuck(ctx)()
+	defer c.closeIfCancelHangs(ctx)()
 
 	session, release, err := c.openSession(ctx)
 	if err != nil {
@@ -142,7 +142,7 @@ func (c *Conn) openSFTP(ctx context.Context, depth int) (*sftp.Client, error) {
 	return nil, err
 }
 
-func uploadSFTP(client *sftp.Client, path string, r io.Reader, size int64, progress func(int64)) (err error) {
+func writeSFTPFile(client *sftp.Client, path string, r io.Reader, size int64, progress func(int64)) (err error) {
 	f, err := client.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {
 		return err
@@ -151,22 +151,22 @@ func uploadSFTP(client *sftp.Client, path string, r io.Reader, size int64, progr
 	if err := f.Chmod(0o600); err != nil {
 		return err
 	}
-	return (&sizedReader{r: r, remaining: size, progress: progress}).copyTo(f)
+	return (&sizedProgressReader{r: r, remaining: size, progress: progress}).copyTo(f)
 }
 
-// sizedReader is a reader whose method Size tells the SFTP client the length of the data.
+// sizedProgressReader is a reader whose method Size tells the SFTP client the length of the data.
 // Without the length, the client sends one packet at a time.
-type sizedReader struct {
+type sizedProgressReader struct {
 	r         io.Reader
 	remaining int64
 	sent      int64
 	progress  func(int64)
 }
 
-func (s *sizedReader) Size() int64 { return s.remaining + s.sent }
+func (s *sizedProgressReader) Size() int64 { return s.remaining + s.sent }
 
 // copyTo writes all data to the file f.
-func (s *sizedReader) copyTo(f *sftp.File) error {
+func (s *sizedProgressReader) copyTo(f *sftp.File) error {
 	n, err := f.ReadFrom(s)
 	if err == nil && n != s.Size() {
 		err = fmt.Errorf("%d of %d bytes were sent", n, s.Size())
@@ -174,7 +174,7 @@ func (s *sizedReader) copyTo(f *sftp.File) error {
 	return err
 }
 
-func (s *sizedReader) Read(p []byte) (int, error) {
+func (s *sizedProgressReader) Read(p []byte) (int, error) {
 	if s.remaining == 0 {
 		return 0, io.EOF
 	}
@@ -192,8 +192,8 @@ func (s *sizedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *Conn) uploadCat(ctx context.Context, path string, r io.Reader, size int64, progress func(int64)) error {
-	res, err := c.run(ctx, hostshell.Script{
+func (c *Conn) uploadByCat(ctx context.Context, path string, r io.Reader, size int64, progress func(int64)) error {
+	res, err := c.runUnconfirmed(ctx, hostshell.Script{
 		Body: `umask 077
 rm -f "$1"
 if cat > "$1"; then
@@ -204,7 +204,7 @@ fi
 rm -f "$1"
 exit 1`,
 		Args:  []string{path, fmt.Sprint(size)},
-		Stdin: &sizedReader{r: r, remaining: size, progress: progress}, StdinSize: size,
+		Stdin: &sizedProgressReader{r: r, remaining: size, progress: progress}, StdinSize: size,
 		Timeout: uploadTimeout,
 	})
 	if err != nil {
@@ -221,10 +221,10 @@ exit 1`,
 // CheckSFTP returns an error if the host has no usable SFTP subsystem. It transfers nothing, so it
 // can be called before the host key is confirmed.
 func (c *Conn) CheckSFTP(ctx context.Context) error {
-	client, err := c.openSFTP(ctx, nearPlan.depth)
+	client, err := c.openSFTP(ctx, lowRTTPlan.packetsInFlight)
 	if err != nil {
 		return err
 	}
-	c.closeClients([]*sftp.Client{client}, true)
+	c.closeSFTPClients([]*sftp.Client{client}, true)
 	return nil
 }

@@ -21,19 +21,19 @@ import (
 // several channels. More data in flight is not always faster, because sshd copies its whole backlog with every
 // packet. A backlog of 2 MiB makes an upload five times slower than one of 256 KiB.
 type uploadPlan struct {
-	channels int // each channel needs a process on the host
-	depth    int // how many 32 KiB packets each channel keeps in flight
+	channels        int // each channel needs a process on the host
+	packetsInFlight int // how many 32 KiB packets each channel keeps in flight
 }
 
 var (
-	nearPlan = uploadPlan{1, 16}
-	midPlan  = uploadPlan{4, 16}
-	farPlan  = uploadPlan{8, 32}
+	lowRTTPlan  = uploadPlan{1, 16}
+	midRTTPlan  = uploadPlan{4, 16}
+	highRTTPlan = uploadPlan{8, 32}
 )
 
 const (
-	midPlanMinRTT = 10 * time.Millisecond // the minimum round-trip time for midPlan
-	farPlanMinRTT = 40 * time.Millisecond
+	midRTTThreshold  = 10 * time.Millisecond // the minimum round-trip time for midRTTPlan
+	highRTTThreshold = 40 * time.Millisecond
 	// minPartSize is the smallest part of a file that gets its own channel, in bytes.
 	minPartSize = 1 << 20
 )
@@ -44,11 +44,11 @@ const UploadBlockSize = 256 << 10
 
 // planUpload chooses the plan for a file of the given size.
 func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
-	w := nearPlan
-	if _, ok := r.(io.ReaderAt); ok && c.rtt >= farPlanMinRTT {
-		w = farPlan
-	} else if ok && c.rtt >= midPlanMinRTT {
-		w = midPlan
+	w := lowRTTPlan
+	if _, ok := r.(io.ReaderAt); ok && c.rtt >= highRTTThreshold {
+		w = highRTTPlan
+	} else if ok && c.rtt >= midRTTThreshold {
+		w = midRTTPlan
 	}
 	w.channels = max(1, min(w.channels, int(size/minPartSize)))
 	return w
@@ -62,7 +62,7 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlockSize) }
 
 	clients, refused := make([]*sftp.Client, w.channels), make([]error, w.channels)
-	defer func() { c.closeClients(clients, err != nil) }()
+	defer func() { c.closeSFTPClients(clients, err != nil) }()
 
 	send := func(ctx context.Context, cl *sftp.Client, i int) (err error) {
 		stop := context.AfterFunc(ctx, func() { cl.Close() }) // an error in one channel ends the others
@@ -82,14 +82,14 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 		}
 
 		length := start(i+1) - from
-		return (&sizedReader{r: io.NewSectionReader(r, from, length), remaining: length, progress: tell()}).copyTo(f)
+		return (&sizedProgressReader{r: io.NewSectionReader(r, from, length), remaining: length, progress: tell()}).copyTo(f)
 	}
 
 	g, gctx := errgroup.WithContext(ctx)
 	var made sync.Once
 	for i := range w.channels {
 		g.Go(func() error {
-			cl, err := c.openSFTP(gctx, w.depth)
+			cl, err := c.openSFTP(gctx, w.packetsInFlight)
 			if err != nil {
 				refused[i] = err
 				return nil
@@ -129,9 +129,9 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 // pendingWritesTimeout is how long to wait for the host to finish its pending writes.
 const pendingWritesTimeout = 5 * time.Second
 
-// closeClients closes the SFTP clients, by default in the background to save a round trip. Set "wait" if the
+// closeSFTPClients closes the SFTP clients, by default in the background to save a round trip. Set "wait" if the
 // upload will be retried, so that writes still in flight cannot overwrite the new content.
-func (c *Conn) closeClients(clients []*sftp.Client, wait bool) {
+func (c *Conn) closeSFTPClients(clients []*sftp.Client, wait bool) {
 	var channels sync.WaitGroup
 	for _, cl := range clients {
 		if cl != nil {
@@ -197,10 +197,10 @@ func sumProgress(progress func(int64)) func() func(int64) {
 // read. The median is used, because unsolicited messages from the server make some samples too short.
 type rttConn struct {
 	net.Conn
-	mu      sync.Mutex
-	sentAt  time.Time // zero if nothing was sent since the last answer
-	samples []time.Duration
-	done    bool
+	mu           sync.Mutex
+	sentAt       time.Time // zero if nothing was sent since the last answer
+	samples      []time.Duration
+	samplingDone bool
 }
 
 // maxRTTSamples is the maximum number of round trips that are measured.
@@ -210,7 +210,7 @@ func (p *rttConn) Write(b []byte) (int, error) {
 	n, err := p.Conn.Write(b)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.done && p.sentAt.IsZero() {
+	if !p.samplingDone && p.sentAt.IsZero() {
 		p.sentAt = time.Now()
 	}
 	return n, err
@@ -220,18 +220,18 @@ func (p *rttConn) Read(b []byte) (int, error) {
 	n, err := p.Conn.Read(b)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.done && n > 0 && !p.sentAt.IsZero() && len(p.samples) < maxRTTSamples {
+	if !p.samplingDone && n > 0 && !p.sentAt.IsZero() && len(p.samples) < maxRTTSamples {
 		p.samples = append(p.samples, time.Since(p.sentAt))
 		p.sentAt = time.Time{}
 	}
 	return n, err
 }
 
-// roundTrip ends the measurement and returns its result, or 0 if there was no answer.
-func (p *rttConn) roundTrip() time.Duration {
+// finishMedianRTT ends the measurement and returns its result, or 0 if there was no answer.
+func (p *rttConn) finishMedianRTT() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.done = true
+	p.samplingDone = true
 	if len(p.samples) == 0 {
 		return 0
 	}

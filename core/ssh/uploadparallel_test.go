@@ -95,7 +95,7 @@ func BenchmarkUpload(b *testing.B) {
 			b.Fatal(err)
 		}
 
-		if err := first.ConfirmHostKey(b.Context(), hostkey.ByPrompt); err != nil {
+		if err := first.PinHostKey(b.Context(), hostkey.ByPrompt); err != nil {
 			b.Fatal(err)
 		}
 

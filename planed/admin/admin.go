@@ -179,7 +179,7 @@ func (c *sameUserListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if socket.IsTrustedPeer(conn.(*net.UnixConn)) {
+		if socket.PeerIsSelfOrRoot(conn.(*net.UnixConn)) {
 			return conn, nil
 		}
 		conn.Close()
@@ -259,7 +259,7 @@ func writeResult(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		f := fault.Of(err)
-		if f.Exit == fault.Refused { // a deliberate refusal also carries a code and a hint for the client
+		if f.ExitStatus == fault.Refused { // a deliberate refusal also carries a code and a hint for the client
 			w.WriteHeader(http.StatusConflict)
 			v = wire.Error{Error: wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}}
 		} else {
@@ -378,7 +378,7 @@ func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	if _, err := requestJSON[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
-		if fault.Of(err).Exit == fault.Refused {
+		if fault.Of(err).ExitStatus == fault.Refused {
 			return err
 		}
 		return fault.New(fault.Refused, wire.CodeConflict, "the running planed did not pause; it may be too old").

@@ -97,17 +97,17 @@ func (a *API) verifyTouch(c *call, t *wire.Touch, subject string) (machine.Reque
 // rightsChangeErrorDetail turns an error from package rightschange into a response. Released versions of fleet cannot sign changes, so the
 // hint suggests a new login: the signature of a recent login is accepted instead.
 func (a *API) rightsChangeErrorDetail(err error) (wire.ErrorDetail, bool) {
-	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.Shell(a.currentURL())}
+	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.ShellCommand(a.currentURL())}
 	young := (*rightschange.KeyTooNewError)(nil)
 	switch {
 	case errors.Is(err, rightschange.ErrUnsigned):
 	case errors.Is(err, rightschange.ErrTouchRequired):
 		d.Code = wire.CodeTouchRequired
 		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " +
-			printable.Shell(a.currentURL()) + " --key ~/.ssh/id_ed25519_sk.pub"
+			printable.ShellCommand(a.currentURL()) + " --key ~/.ssh/id_ed25519_sk.pub"
 	case errors.As(err, &young):
 		d.Code = wire.CodeForbidden // not CodeSignatureRequired, because another signature by this key would not help
-		d.Hint = "log in with an older key: fleet login " + printable.Shell(a.currentURL()) + " --key FILE"
+		d.Hint = "log in with an older key: fleet login " + printable.ShellCommand(a.currentURL()) + " --key FILE"
 	default:
 		return d, false
 	}

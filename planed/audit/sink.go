@@ -50,7 +50,7 @@ type Sink struct {
 // current end of the log.
 func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 	if target == "-" || target == "/dev/stdout" {
-		stdout := stdio.NewStream(os.Stdout)
+		stdout := stdio.NewBlockingFile(os.Stdout)
 		write := func(line []byte) error {
 			_, err := stdout.Write(line)
 			return err

@@ -99,7 +99,7 @@ func (d Dir) writeFile(path string, write func(io.Writer) error) error {
 	if err := write(buffered); err != nil {
 		return err
 	}
-	return errors.Join(buffered.Flush(), durable.Chmod(file, 0o644), file.Sync())
+	return errors.Join(buffered.Flush(), durable.ChmodIfSupported(file, 0o644), file.Sync())
 }
 
 // diskLimitWriter is a writer that fails before the disk is full.

@@ -13,7 +13,7 @@ import (
 // FileUpdater returns an UpdateFunc that stores the Pacer's state in a file. No other process may write that file.
 func FileUpdater(path string) UpdateFunc {
 	return func(_ context.Context, change func([]byte) ([]byte, error)) error {
-		old, err := textfile.ReadFile(path, maxRecord)
+		old, err := textfile.ReadDecoded(path, maxRecord)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -36,7 +36,7 @@ FILE must not exist yet, and is created with mode 0600.`,
 		Flags: command.Flags{dataFlag(), command.Bool(&whole, "server", "back up the plane and the depot into "+setup.BackupDir)},
 		Run: func(ctx context.Context, c *command.Call) error {
 			if !whole && len(c.Args) == 0 {
-				return fault.Usagef("specify either FILE or --server").WithHint("usage: %s", c.Usage)
+				return fault.Usagef("specify either FILE or --server").WithHint("usage: %s", c.UsageLine)
 			}
 			if whole {
 				return runServerBackup(ctx, c)

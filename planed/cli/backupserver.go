@@ -121,7 +121,7 @@ func runRestorePart(ctx context.Context, c *command.Call, o restore.PlaneOptions
 		o.Audit = os.NewFile(3, "the audit log")
 	}
 
-	report, err := restore.LoadPlane(ctx, c.Input(), o)
+	report, err := restore.LoadPlane(ctx, c.InterruptibleStdin(), o)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 			CredentialDigest:   secret.New("").Digest().Hex(),
 		})
 		if err != nil {
-			if f := fault.Of(err); f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cannot write to its store") {
+			if f := fault.Of(err); f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "cannot write to its store") {
 				t.Fatalf(`got message %q, want exit fault.Unreachable and text containing "cannot write to its store"`, f.Msg)
 			}
 			if refused++; refused == 3 {

@@ -100,7 +100,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 	for name, invite := range map[string]string{"expired": inv.Invitation, "used": p.invite, "unknown": secret.New("fi_").Reveal()} {
 		_, err := p.login(newKey(t), invite)
 		f := fault.Of(err)
-		if f == nil || f.Exit != fault.NeedPerson {
+		if f == nil || f.ExitStatus != fault.NeedPerson {
 			t.Errorf("%s: login: got %v, want a fault with exit fault.NeedPerson", name, err)
 			continue
 		}

@@ -19,7 +19,7 @@ func exitOf(err error) int {
 	if err == nil {
 		return 0
 	}
-	return fault.Of(err).Exit
+	return fault.Of(err).ExitStatus
 }
 
 func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23

@@ -26,10 +26,10 @@ func Main(args []string, io command.IO, version string) int {
 	app.LoadConfig = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
 	preserveFileOwner(app.Commands)
 	whole := func() *command.App { return app }
-	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
+	app.Commands = append(app.Commands, command.ManPagesCommand(whole, "8"), command.HiddenCompleteCommand(whole, command.Completer{}))
 	exit := app.Main(args, io)
 	if exit == fault.Interrupted {
-		interrupt.StopParentScript(syscall.SIGINT) // a shell stops only if it received that signal too
+		interrupt.ReraiseSIGINTInScript(syscall.SIGINT) // a shell stops only if it received that signal too
 	}
 	return exit
 }
@@ -65,7 +65,7 @@ func App(version string) *command.App {
 					return err
 				},
 			},
-			command.CompletionCommand(""),
+			command.CompletionScriptCommand(""),
 			{
 				Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 				Run: func(_ context.Context, c *command.Call) error {
@@ -116,7 +116,7 @@ func bindDataFlag(into *string, usual string) command.Flag {
 // and if the command has no such flag, it returns "".
 func givenDataDir(c *command.Call) (dir string) {
 	var set bool
-	c.Bind(command.Flags{bindDataFlag(&dir, "").SetAnywhere(&set)})
+	c.Bind(command.Flags{bindDataFlag(&dir, "").TrackSet(&set)})
 	if set || dir == "" {
 		return dir
 	}

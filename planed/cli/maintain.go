@@ -222,7 +222,7 @@ func createFile(path, does string, write func(f *os.File) error) error {
 		err = f.Sync()
 	}
 	if err == nil {
-		err = durable.RenameNew(f.Name(), path)
+		err = durable.RenameNoReplace(f.Name(), path)
 	}
 	if err == nil {
 		err = durable.SyncDir(filepath.Dir(path))

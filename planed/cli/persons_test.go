@@ -59,7 +59,7 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 
 	req := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(), Name: "box"}
 	_, err = owner.Admit(t.Context(), req)
-	if f := fault.Of(err); f == nil || f.Code != wire.CodeTouchRequired || f.Exit != fault.Refused || !strings.Contains(f.Hint, "ssh-agent") {
+	if f := fault.Of(err); f == nil || f.Code != wire.CodeTouchRequired || f.ExitStatus != fault.Refused || !strings.Contains(f.Hint, "ssh-agent") {
 		t.Fatalf(`Admit: got %+v, want a fault with code wire.CodeTouchRequired, exit fault.Refused and hint containing "ssh-agent"`, f)
 	}
 
@@ -144,10 +144,10 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 	if _, err := ola.LockPerson(t.Context(), "dana"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := dana.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := dana.Whoami(t.Context()); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatal("the session of a locked person is still valid:", err)
 	}
-	if _, err := p.login(key, ""); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.login(key, ""); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatal("a locked person logs in:", err)
 	}
 
@@ -185,7 +185,7 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 
 	p.kill()
 	p.start()
-	if _, err := ola.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := ola.Whoami(t.Context()); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatal("the lock was lost when the plane was killed:", err)
 	}
 }

@@ -176,17 +176,17 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		}
 	}
 
-	if _, err := owner.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := owner.Whoami(t.Context()); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Error("an old session is still valid:", err)
 	}
-	if _, err := p.client(secret.FromString(ci.Secret)).Machines(t.Context(), wire.MachineFilter{}); fault.Of(err) == nil || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.client(secret.FromString(ci.Secret)).Machines(t.Context(), wire.MachineFilter{}); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Error("a deleted token works:", err)
 	}
-	if _, err := p.login(mo, ""); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.login(mo, ""); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Error("a locked person logs in:", err)
 	}
 
-	if _, err := p.login(newKey(t), waiting.Invitation); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.login(newKey(t), waiting.Invitation); err == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Errorf("login with an old invitation: got %v, want exit fault.NeedPerson", err)
 	}
 }
@@ -263,7 +263,7 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 
 	mustPlaned(t, recovery...)
 	p.start()
-	if _, err := p.login(stolen, ""); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.login(stolen, ""); err == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Errorf("login with the stolen key: got %v, want exit fault.NeedPerson", err)
 	}
 }
@@ -304,7 +304,7 @@ func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	p.term()
 	mustPlaned(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	p.start()
-	if _, err := p.login(removed, ""); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.login(removed, ""); err == nil || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Errorf("login of the removed user: got %v, want exit fault.NeedPerson", err)
 	}
 }

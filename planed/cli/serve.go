@@ -96,7 +96,7 @@ func (opts *serveOptions) flags() command.Flags {
 			"copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
 		command.String(&opts.notifyProgram, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
 		command.Bool(&opts.notifyGroup, "notify-group",
-			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").SetAnywhere(&opts.notifyGroupSet),
+			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").TrackSet(&opts.notifyGroupSet),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
 		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
@@ -106,10 +106,10 @@ func (opts *serveOptions) flags() command.Flags {
 	}
 
 	checkIns := command.Flags{
-		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").SetAnywhere(&opts.checkIntervalSet),
+		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").TrackSet(&opts.checkIntervalSet),
 		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate,
 			"lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").
-			SetAnywhere(&opts.checkRateSet),
+			TrackSet(&opts.checkRateSet),
 		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
 		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "",
 			"also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
@@ -123,9 +123,9 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
 		command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
 		command.String(&opts.mtlsURL, "mtls-url", "",
-			"`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
+			"`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").TrackSet(&opts.mtlsURLSet),
 		command.Duration(&opts.certificateLifetime, "certificate-life", api.DefaultCertificateLifetime,
-			"machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifetimeSet),
+			"machine certificates are valid for `D`").TrackSet(&opts.certificateLifetimeSet),
 	}
 
 	replicas := command.Flags{

@@ -17,7 +17,7 @@ const settingsVariable = "PLANED_CONFIG"
 func loadSettings(getenv func(string) string, flags []string) (map[string]string, error) {
 	settings := map[string]string{}
 	if file := getenv(settingsVariable); file != "" {
-		b, err := textfile.ReadFile(file, 64<<10)
+		b, err := textfile.ReadDecoded(file, 64<<10)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the file in %s: %w", settingsVariable, err)
 		}

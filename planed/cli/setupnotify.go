@@ -26,7 +26,7 @@ func (opts *setupOptions) notifyFlags() command.Flags {
 }
 
 func (opts *setupOptions) readNotifySecrets(c *command.Call) (err error) {
-	if given := c.FirstGiven(opts.notifyFlags()); given != "" && opts.restore.File != "" {
+	if given := c.FirstGivenFlag(opts.notifyFlags()); given != "" && opts.restore.File != "" {
 		return fault.Usagef("--restore cannot be used with --%s", strings.TrimLeft(given, "-")).
 			WithHint("the backup includes the notification settings; to change them, run planed setup after the restore")
 	}
@@ -43,7 +43,7 @@ func readSecretFlag(flag, path string) (none secret.Text, _ error) {
 		return none, nil
 	}
 
-	text, err := textfile.ReadFile(path, 8<<10)
+	text, err := textfile.ReadDecoded(path, 8<<10)
 	if failed, ok := errors.AsType[*os.PathError](err); ok {
 		err = failed.Err
 	}

@@ -28,7 +28,7 @@ func databaseLostFlag(into *bool) command.Flag {
 
 func (opts *setupOptions) checkRestore(c *command.Call) error {
 	from := opts.restore
-	switch given := c.FirstGiven(opts.restoreFlags()); {
+	switch given := c.FirstGivenFlag(opts.restoreFlags()); {
 	case from.File == "" && given != "":
 		return fault.Usagef("--%s requires --restore", strings.TrimLeft(given, "-"))
 	case from.File != "" && (opts.NewRecoveryKey || opts.NewInvitation || opts.Owner != ""):

@@ -49,7 +49,7 @@ type Guard struct {
 // Open reads the file. lastRan is used if the file has no time.
 func Open(file string, lastRan time.Time) *Guard {
 	g := &Guard{file: file, lastCallAt: time.Now()}
-	b, err := textfile.ReadFile(file, 1<<10)
+	b, err := textfile.ReadDecoded(file, 1<<10)
 	if err != nil || json.Unmarshal(b, &g.record) != nil || g.record.Trusted.IsZero() {
 		g.record = record{Trusted: lastRan}
 	}

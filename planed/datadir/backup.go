@@ -34,7 +34,7 @@ func RecordBackup(dir string, at time.Time, saved Plane) error {
 
 // LastBackup returns what RecordBackup has noted. A damaged record counts as no backup.
 func LastBackup(dir string) (last BackupRecord, isOn bool) {
-	text, err := textfile.ReadFile(filepath.Join(dir, fileLastBackup), maxFile)
+	text, err := textfile.ReadDecoded(filepath.Join(dir, fileLastBackup), maxFile)
 	if err != nil || json.Unmarshal(text, &last) != nil {
 		return BackupRecord{}, !errors.Is(err, fs.ErrNotExist)
 	}

@@ -147,7 +147,7 @@ func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 
 	plane := Plane{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), Owner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
 		TrustDomain: ca.TrustDomain(o.URL), NotifyGroup: true}
-	if err := durable.CreateFile(filepath.Join(o.Dir, FilePlane), marshalIndented(plane), 0o600); err != nil {
+	if err := durable.WriteNewFile(filepath.Join(o.Dir, FilePlane), marshalIndented(plane), 0o600); err != nil {
 		return InitResult{}, err
 	}
 
@@ -255,7 +255,7 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 		if b, err = ca.EncodeKey(key); err != nil {
 			return nil, nil, err
 		}
-		if err := durable.CreateFile(keyFile, b, 0o600); err != nil {
+		if err := durable.WriteNewFile(keyFile, b, 0o600); err != nil {
 			return nil, nil, fmt.Errorf("cannot write the root key: %w", err)
 		}
 	case err != nil:
@@ -297,7 +297,7 @@ func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor str
 func Load(dir string) (Plane, error) {
 	var p Plane
 	file := filepath.Join(dir, FilePlane)
-	b, err := textfile.ReadFile(file, 1<<20)
+	b, err := textfile.ReadDecoded(file, 1<<20)
 	if err != nil {
 		return p, err
 	}
@@ -427,7 +427,7 @@ func LoadAuthority(dir string, p Plane) (*ca.Authority, error) {
 
 // readExtraRoots reads the roots that are trusted in addition to the one in use.
 func readExtraRoots(file string) ([]*x509.Certificate, error) {
-	b, err := textfile.ReadFile(file, 1<<20)
+	b, err := textfile.ReadDecoded(file, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -35,7 +35,7 @@ func (p Plane) StableID() string { return p.CreatedAt.String() }
 // DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
 func DSNFile(dir string) (string, error) {
 	path := filepath.Join(dir, filePostgres)
-	b, err := textfile.ReadFile(path, maxFile)
+	b, err := textfile.ReadDecoded(path, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	} else if err != nil {

@@ -119,7 +119,7 @@ func CreateNextRoot(dir, keyFile string, now time.Time) (*x509.Certificate, erro
 		return nil, err
 	}
 
-	if err := durable.CreateFile(keyFile, b, 0o600); errors.Is(err, fs.ErrExist) {
+	if err := durable.WriteNewFile(keyFile, b, 0o600); errors.Is(err, fs.ErrExist) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", keyFile)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot write the root key: %w", err)

@@ -79,7 +79,7 @@ type File struct {
 // CreateFile writes a new token to a new file. It never replaces a file.
 func CreateFile(path string, version int64) error {
 	t := token{version, secret.New(prefix)}
-	err := durable.CreateFile(path, t.fileLine(), 0o600)
+	err := durable.WriteNewFile(path, t.fileLine(), 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s already exists", path)
 	}
@@ -87,7 +87,7 @@ func CreateFile(path string, version int64) error {
 }
 
 func readToken(path string) (*token, error) {
-	b, err := durable.ReadSecret(path, maxFile)
+	b, err := durable.ReadUserSecretFile(path, maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}

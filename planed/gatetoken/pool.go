@@ -24,7 +24,7 @@ const maxPoolFile = 64 << 10
 // lines, which the next update replaces with the tokens in use. It is not safe for concurrent use.
 func FilePool(path string) Pool {
 	return func(_ context.Context, change func(*[]wire.CredentialGate) bool) (values []wire.CredentialGate, _ error) {
-		text, err := durable.ReadSecret(path, maxPoolFile)
+		text, err := durable.ReadUserSecretFile(path, maxPoolFile)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("cannot read the plane's copy of the gate token: %w", err)
 		}

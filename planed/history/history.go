@@ -42,7 +42,7 @@ type Entry struct {
 
 // add makes room at the cost of the most frequent kind, so that a bad link does not displace the versions.
 func (l *Log) add(e Entry) {
-	e.Detail = printable.Truncate(e.Detail, maxDetail)
+	e.Detail = printable.EscapeAndTruncate(e.Detail, maxDetail)
 	l.Entries = append(l.Entries, e)
 	if len(l.Entries) <= MaxEntries {
 		return

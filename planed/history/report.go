@@ -143,7 +143,7 @@ func (l *Log) recordFailedAgent(detail string, at int64) {
 		if e.Kind == wire.EventAgent {
 			break
 		}
-		if e.Detail == printable.Truncate(detail, maxDetail) {
+		if e.Detail == printable.EscapeAndTruncate(detail, maxDetail) {
 			return
 		}
 	}

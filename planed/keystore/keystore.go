@@ -41,7 +41,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	}
 
 	path := strings.TrimPrefix(name, schemeFile)
-	b, err := durable.ReadSecret(path, maxFile)
+	b, err := durable.ReadUserSecretFile(path, maxFile)
 	if err != nil {
 		return nil, err
 	}

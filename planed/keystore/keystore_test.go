@@ -42,7 +42,7 @@ func TestOpenPrivateFile(t *testing.T) { // R24
 
 func TestPINInURIIsRefused(t *testing.T) { // R1
 	_, err := Open(t.Context(), "pkcs11:token=t;object=k?module-path=/m&pin-value=5678")
-	if err == nil || fault.Of(err).Exit != fault.Usage || strings.Contains(err.Error(), "5678") {
+	if err == nil || fault.Of(err).ExitStatus != fault.Usage || strings.Contains(err.Error(), "5678") {
 		t.Errorf(`Open: got %v, want an error with exit fault.Usage and an error without "5678"`, err)
 	}
 }

@@ -26,11 +26,11 @@ func (o OwnInterval) Duration() time.Duration { return time.Duration(o) * time.M
 
 // wantedInterval returns the interval that the labels choose. It ignores a bad value, which an older planed accepts.
 func (r *Row) wantedInterval() OwnInterval {
-	value, ok := r.Labels[naming.IntervalLabel]
+	value, ok := r.Labels[naming.CheckInIntervalLabel]
 	if !ok {
 		return 0
 	}
-	interval, _ := naming.ParseInterval(value)
+	interval, _ := naming.ParseCheckInInterval(value)
 	return OwnInterval(interval / time.Minute)
 }
 

@@ -14,7 +14,7 @@ func FuzzParseOwnInterval(f *testing.F) { // R9
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		interval, err := naming.ParseInterval(value)
+		interval, err := naming.ParseCheckInInterval(value)
 		own := OwnInterval(interval / time.Minute)
 		if d, _ := time.ParseDuration(value); (err == nil) != (own > 0) || own > MaxOwnInterval || err == nil && own.Duration() != d {
 			t.Errorf("%q is parsed as %d minutes: %v", value, own, err)

@@ -49,10 +49,10 @@ func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*Share
 				datadir.FileReplicaKey, path)
 	}
 
-	text, err := durable.ReadSecret(path, 1<<10)
+	text, err := durable.ReadUserSecretFile(path, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) && len(founded) == 0 {
 		text = []byte(fresh + "\n")
-		err = durable.CreateFile(path, text, 0o600)
+		err = durable.WriteNewFile(path, text, 0o600)
 	}
 
 	if text = bytes.TrimSpace(textfile.Decode(text)); err == nil && len(text) != len(fresh) {

@@ -116,7 +116,7 @@ func LoadPlane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, er
 	run := Options{Dir: o.Dir, BackupFile: filepath.Join(unpacked, PartStore), SkipReplay: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
 	if o.Audit != nil {
 		run.AuditFile = filepath.Join(unpacked, "audit.log")
-		if err := tarfiles.Extract(run.AuditFile, o.Audit); err != nil {
+		if err := tarfiles.WriteFileDurably(run.AuditFile, o.Audit); err != nil {
 			return nil, err
 		}
 	}
@@ -180,7 +180,7 @@ func unpack(part io.Reader, into string) error {
 		if name != PartStore && !slices.Contains(datadir.BackupFiles, name) {
 			return fmt.Errorf("this planed does not recognize the file %q", name)
 		}
-		return tarfiles.Extract(filepath.Join(into, name), content)
+		return tarfiles.WriteFileDurably(filepath.Join(into, name), content)
 	})
 	if err != nil {
 		return err

@@ -68,12 +68,12 @@ func (f *fileCert) ServerCertificate() (*tls.Certificate, error) {
 
 func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 	const limit = 1 << 20
-	chain, err := textfile.ReadFile(certFile, limit)
+	chain, err := textfile.ReadDecoded(certFile, limit)
 	if err != nil {
 		return nil, err
 	}
 
-	key, err := textfile.ReadFile(keyFile, limit)
+	key, err := textfile.ReadDecoded(keyFile, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 // checkValidAt returns an error unless the certificate is valid at this time.
 func (c *loadedCert) checkValidAt(now time.Time) error {
 	if now.Before(c.Leaf.NotBefore) {
-		return fmt.Errorf("the certificate is not valid before %s", printable.Time(c.Leaf.NotBefore))
+		return fmt.Errorf("the certificate is not valid before %s", printable.LocalTime(c.Leaf.NotBefore))
 	}
 	return checkNotExpired(c.firstToExpire, now)
 }
@@ -112,7 +112,7 @@ func (c *loadedCert) checkHostname(url string) error {
 
 func checkNotExpired(c *x509.Certificate, now time.Time) error {
 	if now.After(c.NotAfter) {
-		return fmt.Errorf("the certificate %q expired at %s", c.Subject.CommonName, printable.Time(c.NotAfter))
+		return fmt.Errorf("the certificate %q expired at %s", c.Subject.CommonName, printable.LocalTime(c.NotAfter))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, erro
 		return nil, errors.ErrUnsupported
 	}
 
-	if err := handover.Send(handover.Socket, tcp, d.takeHello()); err != nil {
+	if err := handover.SendConn(handover.DepotSocketPath, tcp, d.takeHello()); err != nil {
 		return nil, fmt.Errorf("%w: %w", errHandoverFailed, err)
 	}
 
@@ -39,7 +39,7 @@ func (s *Server) routeClientHello(hello *tls.ClientHelloInfo) (*tls.Config, erro
 
 // recordHello keeps a new connection's first bytes, because the depot needs them if the connection is handed over.
 func (d *guardedConn) recordHello(read []byte) {
-	if !d.helloTaken && len(d.hello) <= handover.MaxHello {
+	if !d.helloTaken && len(d.hello) <= handover.MaxHelloBytes {
 		d.hello = append(d.hello, read...)
 	}
 }

@@ -19,7 +19,7 @@ func (s *Server) receiptKey() []byte {
 
 	path := filepath.Join(s.opts.Dir, datadir.FileReceiptKey)
 	fresh := []byte(secret.New("").Reveal())
-	key, err := durable.ReadSecret(path, 1<<10)
+	key, err := durable.ReadUserSecretFile(path, 1<<10)
 	if err == nil && len(key) == len(fresh) {
 		return key
 	}

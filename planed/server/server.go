@@ -250,7 +250,7 @@ func openCertificates(o *Options, own *authority) (certificates, error) {
 // listenTCP listens on an address. flag is the command-line flag that sets this
 // address; it appears in the error's hint.
 func listenTCP(addr, flag string) (net.Listener, error) {
-	l, err := socket.ListenTCP(addr)
+	l, err := socket.ListenTCPClampMSS(addr)
 	if err == nil {
 		return l, nil
 	}

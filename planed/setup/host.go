@@ -124,7 +124,7 @@ func exists(path string) bool {
 
 // readFile returns "" for a file that does not exist.
 func readFile(path string) (string, error) {
-	text, err := textfile.ReadFile(path, maxFileSize)
+	text, err := textfile.ReadDecoded(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}

@@ -48,7 +48,7 @@ func putBackupSetting(path string, text []byte) error {
 }
 
 func readRecoveryKey(path string) (key recoverykey.Key, err error) {
-	text, err := textfile.ReadFile(path, recoverykey.MaxFile)
+	text, err := textfile.ReadDecoded(path, recoverykey.MaxFile)
 	if err == nil {
 		key, err = recoverykey.Parse(text)
 	}
@@ -101,7 +101,7 @@ func (s *installer) writeRecoveryKey() (err error) {
 		if key, err = recoverykey.New(s.plane.CAPin); err != nil {
 			return err
 		}
-		if err := durable.CreateFile(s.RecoveryKeyPath, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
+		if err := durable.WriteNewFile(s.RecoveryKeyPath, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
 			return fmt.Errorf("cannot write the recovery key: %w", err)
 		}
 	}

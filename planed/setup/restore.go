@@ -106,7 +106,7 @@ func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 	}
 
 	err := r.archive.Walk(func(name string, _ int64, content io.Reader) error {
-		return tarfiles.Extract(filepath.Join(dir, name), content)
+		return tarfiles.WriteFileDurably(filepath.Join(dir, name), content)
 	})
 	if err != nil {
 		return datadir.Plane{}, err
@@ -140,7 +140,7 @@ func (r *restoration) open(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot restore %s: %w", r.File, err)
 	}
 
-	r.ReportStep("backup", "verified: %s as of %s", r.manifest.Plane.URL, printable.Time(r.manifest.At))
+	r.ReportStep("backup", "verified: %s as of %s", r.manifest.Plane.URL, printable.LocalTime(r.manifest.At))
 	for _, path := range r.manifest.Lacks {
 		r.ReportStep("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}

@@ -130,7 +130,7 @@ func nameMatcher(words []string) func(*wire.Machine) bool {
 	var patterns []string
 	for _, word := range words {
 		exact[word] = true
-		if nameset.IsPattern(word) && len(patterns) < maxPatterns {
+		if nameset.HasWildcard(word) && len(patterns) < maxPatterns {
 			patterns = append(patterns, word)
 		}
 	}
@@ -141,7 +141,7 @@ func nameMatcher(words []string) func(*wire.Machine) bool {
 
 // versionsFor returns the versions that select a machine, and counts it for its ring.
 func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Release, belongs bool) {
-	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
+	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
 

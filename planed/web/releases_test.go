@@ -107,7 +107,7 @@ func TestPageOmitsReplacedMachine(t *testing.T) {
 	b := s.signedIn("dana")
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "kiosk-100")
 	_, err := s.store.Edit(t.Context(), old, store.Change{By: s.by["dana"], At: s.clock.Now(),
-		Label: &store.LabelChange{Set: map[string]string{naming.ReplacedLabel: "kiosk-001"}}})
+		Label: &store.LabelChange{Set: map[string]string{naming.ReplacedByLabel: "kiosk-001"}}})
 	must(t, err)
 	if page := b.do("GET", "/releases", nil); !strings.Contains(page.body, "kiosk-001") || strings.Contains(page.body, "kiosk-100") {
 		t.Errorf("want the page without kiosk-100, got\n%s", page.body)

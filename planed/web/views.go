@@ -27,7 +27,7 @@ var templateFuncs = template.FuncMap{
 	"remedy": func(remedy, machineID string) string {
 		return fault.ExplainHostPlaceholder(fault.FillMachineName(remedy, machineID))
 	},
-	"detail":    func(value string) string { return printable.Line(printable.Timestamp(value, time.UTC)) },
+	"detail":    func(value string) string { return printable.Line(printable.ReformatRFC3339(value, time.UTC)) },
 	"state":     stateOf,
 	"readiness": readinessOf,
 	"failing":   failingChecks,

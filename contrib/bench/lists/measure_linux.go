@@ -100,7 +100,7 @@ func (b *bench) deletions() error {
 		for i, m := range machines {
 			if args = append(args, m.Name); i%2 == 0 {
 				group.Go(func() error {
-					return plane.Links().Save(ctx, localstate.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
+					return plane.Links().Save(ctx, localstate.Link{MachineID: m.ID, MachineName: m.Name, Host: m.Name + ".example", Account: "ops"})
 				})
 			}
 		}

@@ -84,11 +84,11 @@ func (c *crowd) addLinks(path string, count int) error {
 	}
 
 	var blocks strings.Builder
-	maps.DeleteFunc(file.Links, func(_ string, l localstate.Link) bool { return strings.HasPrefix(l.Name, "down-") })
+	maps.DeleteFunc(file.Links, func(_ string, l localstate.Link) bool { return strings.HasPrefix(l.MachineName, "down-") })
 	for i := 1; i <= count; i++ {
 		name := fmt.Sprintf("down-%d", i)
 		id := wire.NewMachineID()
-		file.Links[id] = localstate.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", RuntimeDir: "/run"}
+		file.Links[id] = localstate.Link{MachineID: id, MachineName: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", RuntimeDir: "/run"}
 		fmt.Fprintf(&blocks, "Host %s\n  HostName 127.0.0.1\n  Port 1\n", name)
 	}
 

@@ -66,7 +66,7 @@ func record(input io.Reader) (lines []line, err error) {
 	scanner := bufio.NewScanner(input)
 	for scanner.Scan() {
 		screen := ansi.NewScreen(0, 0)
-		screen.Scan(scanner.Bytes())
+		screen.FeedOutput(scanner.Bytes())
 		text := strings.TrimSpace(string(screen.PlainText()))
 		complete = complete || (recording && strings.HasPrefix(text, afterLastScene))
 		for start, shown := range scenes {

@@ -49,7 +49,7 @@ func NewAgents(t *testing.T) *Agents {
 	}
 
 	for _, m := range a.Machines {
-		if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), localstate.Link{MachineID: m.ID, MachineName: m.Name, Host: m.Name + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -193,13 +193,13 @@ func (t fakeTarget) Token(context.Context, bool) (secret.Text, error) {
 	return secret.FromString(t.m.ID), nil
 }
 
-func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) {
+func (t fakeTarget) StartOrStopAgent(context.Context, string) (*wire.AgentStatus, error) {
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
 func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (reach.Target, error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestinationError(c, m)
+		return nil, fanout.NoSSHDestinationError(c, m)
 	}
 	a.Lock()
 	a.Opened = append(a.Opened, m.Name)
@@ -213,7 +213,7 @@ func (a *Agents) open(_ context.Context, c *factory.Call, m lookup.Machine) (rea
 // Run runs a command of fleet that reaches machines.
 func (a *Agents) Run(args ...string) (out, errOut string, exit int) {
 	a.t.Helper()
-	app := &command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.FindLinked, Open: a.open})}
+	app := &command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.ResolveMachine, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.Getenv})
 	return o.String(), e.String(), exit

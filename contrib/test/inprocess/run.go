@@ -27,7 +27,7 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 	noSignals := func(chan<- os.Signal, ...os.Signal) func() { return func() {} } // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {
-		std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv, Notify: noSignals}
+		std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv, NotifySignals: noSignals}
 		exit = app.Main(append([]string{"fleet"}, args...), std)
 	})
 	return o.String(), e.String(), exit

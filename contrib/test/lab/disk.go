@@ -310,7 +310,7 @@ func (h *Host) ownHome(a Account, home string) error {
 	}
 
 	data := fmt.Sprintf("size=%d,mode=0700,uid=%d,gid=%d", a.HomeBytes, a.UID, a.UID)
-	if err := unix.Mount("fleet-lasting", home, "tmpfs", flags, data); err != nil { // see volatile.PersistentSource
+	if err := unix.Mount("fleet-lasting", home, "tmpfs", flags, data); err != nil { // see volatile.PersistentTmpfsSource
 		return fmt.Errorf("cannot mount home: %w", err)
 	}
 

@@ -28,7 +28,7 @@ func TestGeneratedCommandReferenceIsCurrent(t *testing.T) {
 				section("###", name, strings.TrimSuffix(full, "\n"+app.Name+" help all lists the global flags.\n"))
 			}
 		})
-		for _, topic := range app.Topics {
+		for _, topic := range app.HelpTopics {
 			if topic.EntryPage == nil { // the codes have their own page, and the schemas are too long
 				section("###", app.Name+" help "+topic.Name, helpOf(t, app, "help", topic.Name))
 			}

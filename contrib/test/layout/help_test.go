@@ -55,7 +55,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 		check := func(page string, words ...string) {
 			pages++
 			for line := range strings.Lines(page) {
-				if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > command.Width {
+				if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > command.MaxLineWidth {
 					t.Errorf("%s help %s: %d characters: %s", program, strings.Join(words, " "), n, line)
 				}
 				if strings.HasSuffix(line, " \n") {

@@ -96,7 +96,7 @@ func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
 			ids = append(ids, path.Base(j.path))
 		}
 		// Only the journal keeps a plane from running a finished order again.
-		journal := readFile(t, a.data+"/"+agentpath.OrdersFile)
+		journal := readFile(t, a.data+"/"+agentpath.OrderJournalFile)
 		for _, id := range ids {
 			if !strings.Contains(journal, "/"+id+`"`) {
 				t.Errorf("%s: the journal has lost the order %s", step.name, id)

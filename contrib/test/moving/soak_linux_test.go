@@ -40,7 +40,7 @@ func BenchmarkSoak(b *testing.B) {
 
 		box := s.addressedAgent("box")
 		for _, check := range []string{"disk", "till"} {
-			if err := programs.WriteExecutable(box.data+"/"+agentpath.ChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
+			if err := programs.WriteExecutable(box.data+"/"+agentpath.HealthChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
 				b.Fatal(err)
 			}
 		}

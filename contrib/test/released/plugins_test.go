@@ -18,7 +18,7 @@ import (
 
 // The transports of the second release stand for those that vendors have built with its SDK.
 func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
-	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Second.Need(t).Fleet(), "")}
+	pool := &plugin.Pool{Catalog: plugin.MachineCatalog(released.Second.Need(t).Fleet(), "")}
 	pool.Catalog.SocketBaseDir = port.SocketDir(t)
 	pool.Catalog.Timeouts.Start = time.Minute
 	defer pool.Close()
@@ -28,7 +28,7 @@ func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
 
 	processes := map[*plugin.Process]bool{}
 	for range 2 {
-		transport, err := pool.Transport(ctx, "proxycommand", sdk.NoTransportHost{})
+		transport, err := pool.AcquireTransport(ctx, "proxycommand", sdk.NoTransportHost{})
 		if err != nil {
 			t.Fatal(err)
 		}

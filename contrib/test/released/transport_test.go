@@ -27,7 +27,7 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 
-	server, err := mux.Open(ctx, mux.Options{Program: program, Private: true})
+	server, err := mux.Open(ctx, mux.Options{FleetHostPath: program, Private: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,19 +35,19 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 
 	refuses := func(transport *sshconfig.Transport) bool {
 		chain := &sshconfig.Chain{Target: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: closedPort(t), User: "dana", Transport: transport}}
-		key, err := mux.KeyOf(chain)
+		key, err := mux.RouteKeyOf(chain)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		hello := mux.Hello{
-			Op:      mux.OpToken,
-			Key:     key,
-			Host:    "box",
-			Plane:   "https://plane.invalid",
-			Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
-			DataDir: "/data",
-			Runtime: "/run/data",
+			Op:         mux.OpToken,
+			RouteKey:   key,
+			Host:       "box",
+			PlaneURL:   "https://plane.invalid",
+			MachineID:  "m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
+			DataDir:    "/data",
+			RuntimeDir: "/run/data",
 		}
 
 		_, _, err = server.Do(ctx, hello, func() *sshconfig.Chain { return chain })

@@ -59,7 +59,7 @@ func New(t testing.TB, data string) *World {
 	}
 
 	f.Home, f.DataDir, f.Phase = filepath.Join(d, "home"), w.Data, sdk.PhaseChange
-	w.Host = &localhost.Host{HostFacts: f, SearchPath: filepath.Join(d, "bin") + ":/usr/bin:/bin"}
+	w.Host = &localhost.Host{HostFacts: f, PathEnvOverride: filepath.Join(d, "bin") + ":/usr/bin:/bin"}
 	w.Program(filepath.Join(w.Data, "agentd"), Agent)
 	return w
 }

@@ -70,7 +70,7 @@ func runAgent(ctx context.Context, d *device) (err error) {
 
 	b.loop.Init()
 	never := func() bool { return false }
-	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), FailingNamesFile: b.path(agentpath.FailingChecksFile), ExtraChecks: b.releaseChecks,
+	b.health = &health.Keeper{Dir: b.path(agentpath.HealthChecksDir), FailingNamesFile: b.path(agentpath.FailingChecksFile), ExtraChecks: b.releaseChecks,
 		IsPaused: never, OnBlockerChange: b.loop.CheckInSoon, Log: noLog}
 	b.health.Init()
 	b.uploads = &outputupload.Uploader{Sessions: b, IsPaused: never, SigningKey: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
@@ -96,7 +96,7 @@ func (d *device) path(name string) string { return filepath.Join(d.data, name) }
 func (d *device) readableSigners() ([]wire.Signer, error) { return signers.ListReadable(d.data) }
 
 func (b *boot) openOrders() error {
-	journal, _, err := order.Open(order.DiskFile(b.path(agentpath.OrdersFile)))
+	journal, _, err := order.Open(order.DiskFile(b.path(agentpath.OrderJournalFile)))
 	if err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func (s *sitting) seeTo(item advice.Item) bool {
 // look runs a command that only shows more, the first time that the year has such a problem.
 func (s *sitting) look(item advice.Item, step remedy.Step) {
 	needsRelay := strings.HasPrefix(step.Command, "fleet checks") || strings.HasPrefix(step.Command, "fleet shell")
-	if step.Command == "" || step.Who != "" || needsRelay || s.counts["hint: "+item.Kind] > 0 {
+	if step.Command == "" || step.WhoToAsk != "" || needsRelay || s.counts["hint: "+item.Kind] > 0 {
 		return
 	}
 	if exit := s.run(s.person, step.Command).exit; exit == fault.Usage || exit == fault.NotFound {
@@ -180,15 +180,15 @@ func (w *world) typeHint(p *person, hint string) {
 }
 
 func (s *sitting) addressees(step remedy.Step) []*person {
-	switch named := where(s.people, func(p *person) bool { return p.name == step.Who }); {
+	switch named := where(s.people, func(p *person) bool { return p.name == step.WhoToAsk }); {
 	case len(named) > 0:
 		return named
-	case step.Who == "":
+	case step.WhoToAsk == "":
 		return []*person{s.person}
-	case strings.HasPrefix(step.Who, "an administrator"), strings.HasPrefix(step.Who, "an owner"):
+	case strings.HasPrefix(step.WhoToAsk, "an administrator"), strings.HasPrefix(step.WhoToAsk, "an owner"):
 		return []*person{s.anyone(administrator)}
-	case !strings.Contains(step.Who, " "):
-		s.failf("a hint names %s, who is not in the team", step.Who)
+	case !strings.Contains(step.WhoToAsk, " "):
+		s.failf("a hint names %s, who is not in the team", step.WhoToAsk)
 	}
 	return s.withRole(administrator, member) // such as "the colleague who has made it"
 }
@@ -270,12 +270,12 @@ func (s *sitting) doByHand(item advice.Item, step remedy.Step) bool {
 		s.publish(s.person, tide, coast, " --only")
 	case strings.Contains(step.Text, "publish it again"):
 		s.publishAgain(step.Text)
-	case item.Kind == "not_in_team" && step.Who != "": // the colleague goes on
+	case item.Kind == "not_in_team" && step.WhoToAsk != "": // the colleague goes on
 		s.person = s.addressees(step)[0]
 	case strings.Contains(step.Text, "--each"):
 		s.verifyNoLoss() // the person's own copy must not hide a loss
 		s.typeHint(s.person, syncHint.FindString(step.Text)+s.eachFlag(s.person))
-	case step.Who == "someone with access to the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
+	case step.WhoToAsk == "someone with access to the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
 		s.wake(machines...)
 	case strings.HasPrefix(step.Text, "wait"):
 		s.tellf("%s waits", s.person.name)

@@ -115,8 +115,8 @@ func (w *world) onServer(line string) string {
 	w.check(os.Chdir(w.server.planeDir))
 	screen := new(terminal)
 	std := command.IO{Stdin: screen, Stdout: screen, Stderr: screen,
-		Getenv: func(string) string { return "" },
-		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
+		Getenv:        func(string) string { return "" },
+		NotifySignals: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
 	if cli.App(programVersion).MainContext(w.t.Context(), append(strings.Fields(line), "--data", w.server.planeDir), std) != 0 {
 		w.failf("%s fails: %s", line, screen)
 	}

@@ -98,8 +98,8 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	}
 
 	std := command.IO{Stdin: screen, Stdout: io.MultiWriter(screen, stdout), Stderr: screen,
-		Getenv: func(name string) string { return variables[name] },
-		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
+		Getenv:        func(name string) string { return variables[name] },
+		NotifySignals: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
 	link := &uplink{network: w.network, limit: killAt, stalled: make(chan struct{}), duringUpload: w.duringUpload, outage: w.outage}
 	w.duringUpload = nil
 	ctx, cancel := context.WithCancel(dialer.With(context.Background(), link.dial))

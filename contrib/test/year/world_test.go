@@ -79,7 +79,7 @@ func (w *world) failf(format string, args ...any) {
 	w.t.Helper()
 	repeat := fmt.Sprintf("-run '^TestYear$' -seeds %d -hands %d", w.seed, w.hands)
 	if !strings.HasPrefix(w.t.Name(), "TestYear/") {
-		repeat = "-run " + printable.Shell("^"+strings.ReplaceAll(regexp.QuoteMeta(w.t.Name()), "/", "$/^")+"$")
+		repeat = "-run " + printable.ShellCommand("^"+strings.ReplaceAll(regexp.QuoteMeta(w.t.Name()), "/", "$/^")+"$")
 	}
 	w.t.Fatalf("%s\nseed %d fails: %s\nto repeat it: go test ./contrib/test/year %s", w.story.String(), w.seed, fmt.Sprintf(format, args...), repeat)
 }

@@ -20,7 +20,7 @@ type drainOptions struct {
 	timeoutSet bool
 }
 
-var drainSpec = fanout.Spec{Verb: "drain", NeedsLink: true}
+var drainSpec = fanout.CommandSpec{DryRunVerb: "drain", NeedsSSHLink: true}
 
 func drainCommand(via reach.Reach) *command.Command {
 	var opts drainOptions
@@ -38,9 +38,9 @@ draining.`,
 		MaxArgs: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
-			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
+			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").TrackSet(&opts.timeoutSet),
 		).With(drainSpec.Flags()...),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrain(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runDrain(ctx, c, via, opts) }),
 	}
 }
 
@@ -72,12 +72,12 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		s, err := a.Status(ctx)
 		switch {
 		case err == nil && s.Sessions > 0:
-			busy = phrase.Count(s.Sessions, "session is still running", "sessions are still running")
+			busy = phrase.CountWithNoun(s.Sessions, "session is still running", "sessions are still running")
 		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
-			busy = phrase.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
+			busy = phrase.CountWithNoun(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil
-		case ctx.Err() == nil && !reach.IsUnreachable(err):
+		case ctx.Err() == nil && !reach.IsAgentUnreachable(err):
 			return nil, err
 		case busy == "":
 			busy = "the agent is not responding"

@@ -52,7 +52,7 @@ func TestDrainTimeoutNamesWhatStillRuns(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			client := agentclient.New(statusAgent{status})
 			defer client.Close()
-			if _, err := awaitIdle(t.Context(), client, time.Minute); err == nil || err.Error() != want || fault.Of(err).Exit != fault.NotYet {
+			if _, err := awaitIdle(t.Context(), client, time.Minute); err == nil || err.Error() != want || fault.Of(err).ExitStatus != fault.NotYet {
 				t.Errorf("%v, want %s", err, want)
 			}
 		})

@@ -22,7 +22,7 @@ type probeOptions struct {
 	timeout      time.Duration
 }
 
-var probeSpec = fanout.Spec{Verb: "probe", ReadOnly: true, WaitsForMachines: true}
+var probeSpec = fanout.CommandSpec{DryRunVerb: "probe", ReadOnly: true, WaitsForMachines: true}
 
 func probeCommand(via reach.Reach) *command.Command {
 	var opts probeOptions
@@ -40,17 +40,17 @@ through the plane and waits for the machine's next check-ins.`,
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
 			command.Duration(&opts.timeout, "timeout", planeops.DefaultAnswerTimeout, "give up on a machine after `D`; 0 means no limit"),
 		).With(probeSpec.Flags()...),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runProbe(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runProbe(ctx, c, via, opts) }),
 	}
 }
 
 func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeOptions) error {
-	selection, err := probeSpec.Parse(c.Call)
+	selection, err := probeSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := selection.ResolveMachines(ctx, c, via.Find)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeO
 		return probeOverSSH(ctx, one, via, opts.timeout)
 	}
 
-	return selection.Each(ctx, c, machines, probe, nil)
+	return selection.RunEach(ctx, c, machines, probe, nil)
 }
 
 func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, limit time.Duration) (fanout.Outcome, error) {
@@ -97,7 +97,7 @@ func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 }
 
 func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.Duration) (fanout.Outcome, error) {
-	_, plane, err := one.Call.Factory.Connect()
+	_, plane, err := one.Call.Factory.ConnectPlane()
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -127,7 +127,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 
 func probeOutcome(one *fanout.MachineCall, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
-	return fanout.Outcome{Document: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
+	return fanout.Outcome{JSONDocument: doc, Description: phrase.Sanitize(phrase.DescribeReadiness(r)), PrintText: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.DisplayName(), r.State)
 		termtable.PrintBlockers(w, one.DisplayName(), one.Call.Factory.SSHDestinationOf(one.ID), r.Blockers)

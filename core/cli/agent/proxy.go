@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-var proxySpec = fanout.Spec{Verb: "read or change its proxy", NeedsLink: true}
+var proxySpec = fanout.CommandSpec{DryRunVerb: "read or change its proxy", NeedsSSHLink: true}
 
 func proxyCommand(b installenv.Build) *command.Command {
 	return &command.Command{
@@ -38,12 +38,12 @@ func proxyShowCommand(b installenv.Build) *command.Command {
 		Summary:   "print the stored proxy of machines, without its password",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(proxySpec.Flags()...),
-		Run:       factory.Run(installenv.WithEnv(b, runProxyShow)),
+		Run:       factory.AdaptRun(installenv.WithEnv(b, runProxyShow)),
 	}
 }
 
 func runProxyShow(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	sel, err := proxySpec.Parse(c.Call)
+	sel, err := proxySpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ stuck download, and cancels the proxy changes that are still waiting.
 		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.force), proxyflag.NextFlag(&opts.next), repair),
 			proxySpec.Flags(), opts.orOrder.Flags()),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -172,5 +172,5 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout
 	}
 
 	p.repair.cancelEarlier(ctx, one.ID)
-	return fanout.Outcome{Document: doc, Description: doc.Describe()}, nil
+	return fanout.Outcome{JSONDocument: doc, Description: doc.Describe()}, nil
 }

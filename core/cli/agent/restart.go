@@ -20,7 +20,7 @@ type restartOptions struct {
 	via     reach.Reach
 }
 
-var restartSpec = fanout.Spec{Verb: "restart", IsAction: true, NeedsLink: true}
+var restartSpec = fanout.CommandSpec{DryRunVerb: "restart", NeedsMatchIfStrict: true, NeedsSSHLink: true}
 
 func restartCommand(via reach.Reach) *command.Command {
 	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find, SkipsUnjoined: true}}
@@ -32,7 +32,7 @@ func restartCommand(via reach.Reach) *command.Command {
 			agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
-		Run:     factory.Run(opts.run),
+		Run:     factory.AdaptRun(opts.run),
 	}
 }
 
@@ -62,8 +62,8 @@ func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	before, err := agent.Restart(ctx)
-	if f := fault.Of(err); reach.IsUnreachable(err) && f.Code != "stopped" { // the agent is not responding, and no user stopped it
-		return agent.Target.Control(ctx, "restart")
+	if f := fault.Of(err); reach.IsAgentUnreachable(err) && f.Code != "stopped" { // the agent is not responding, and no user stopped it
+		return agent.Target.StartOrStopAgent(ctx, "restart")
 	}
 	if err != nil {
 		return nil, err

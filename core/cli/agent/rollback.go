@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-var rollbackSpec = fanout.Spec{Verb: "roll back", IsAction: true, NeedsLink: true}
+var rollbackSpec = fanout.CommandSpec{DryRunVerb: "roll back", NeedsMatchIfStrict: true, NeedsSSHLink: true}
 
 type rollbackOptions struct {
 	orOrder agentmaint.Options
@@ -33,7 +33,7 @@ rerun, select the machines with --agent-version and the version you are rolling 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
-		Run:     factory.Run(installenv.WithEnv(b, opts.run)),
+		Run:     factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 

@@ -54,7 +54,7 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 
 	for _, m := range rows[:2] {
 		// This host does not exist, so a connection would fail the test.
-		if err := p.Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: "nobody@host.invalid"}); err != nil {
+		if err := p.Links().Save(t.Context(), localstate.Link{MachineID: m.ID, MachineName: m.Name, Host: "nobody@host.invalid"}); err != nil {
 			t.Fatal(err)
 		}
 	}

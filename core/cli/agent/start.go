@@ -11,17 +11,17 @@ import (
 )
 
 func startCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Verb: "start", NeedsLink: true}
+	spec := fanout.CommandSpec{DryRunVerb: "start", NeedsSSHLink: true}
 	return &command.Command{
 		Name:      "start",
 		ArgsUsage: "MACHINE…|SELECTOR",
 		Summary:   "start a stopped agent",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(spec.Flags()...),
-		Run:       factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
 	}
 }
 
 func startAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
-	return agent.Target.Control(ctx, "start")
+	return agent.Target.StartOrStopAgent(ctx, "start")
 }

@@ -20,8 +20,8 @@ import (
 type stateChange func(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error)
 
 // changeState makes a change on every machine that the command line selects, and prints the state of each agent.
-func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.Spec, change stateChange) error {
-	selection, err := spec.Parse(c.Call)
+func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.CommandSpec, change stateChange) error {
+	selection, err := spec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fan
 	changeOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return changeStateOf(ctx, one, via, change)
 	}
-	return selection.Each(ctx, c, machines, changeOne, nil)
+	return selection.RunEach(ctx, c, machines, changeOne, nil)
 }
 
 func changeStateOf(ctx context.Context, one *fanout.MachineCall, via reach.Reach, change stateChange) (fanout.Outcome, error) {
@@ -52,13 +52,13 @@ func changeStateOf(ctx context.Context, one *fanout.MachineCall, via reach.Reach
 		return fanout.Outcome{}, err
 	}
 
-	return fanout.Outcome{Document: status, Description: describeState(status)}, nil
+	return fanout.Outcome{JSONDocument: status, Description: describeState(status)}, nil
 }
 
 // describeState describes the state of an agent.
 func describeState(s *wire.AgentStatus) string {
 	if s.Draining {
-		return fmt.Sprintf("draining, %s", phrase.Count(s.Sessions, "session runs", "sessions run"))
+		return fmt.Sprintf("draining, %s", phrase.CountWithNoun(s.Sessions, "session runs", "sessions run"))
 	}
 	return s.State
 }

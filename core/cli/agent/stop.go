@@ -13,7 +13,7 @@ import (
 
 func stopCommand(via reach.Reach) *command.Command {
 	var viaDepot bool
-	spec := fanout.Spec{Verb: "stop", NeedsLink: true}
+	spec := fanout.CommandSpec{DryRunVerb: "stop", NeedsSSHLink: true}
 	return &command.Command{
 		Name:      "stop",
 		ArgsUsage: "MACHINE…|SELECTOR",
@@ -21,7 +21,7 @@ func stopCommand(via reach.Reach) *command.Command {
 		Help:      "The agent tells the plane that it is stopping. It stays stopped until you run fleet start, even after a reboot, login, install or update. Running sessions continue.",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(spec.Flags()...).With(command.Bool(&viaDepot, "via-depot", "").Hidden()),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			if viaDepot {
 				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a relayed connection, because you could not start it again").
 					WithHint("to stop the machine from accepting work, use fleet drain")
@@ -33,8 +33,8 @@ func stopCommand(via reach.Reach) *command.Command {
 
 func stopAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	status, err := agent.Stop(ctx, wire.ReasonPerson)
-	if reach.IsUnreachable(err) {
-		return agent.Target.Control(ctx, "stop") // records the stop even if the agent is not running
+	if reach.IsAgentUnreachable(err) {
+		return agent.Target.StartOrStopAgent(ctx, "stop") // records the stop even if the agent is not running
 	}
 	return status, err
 }

@@ -11,14 +11,14 @@ import (
 )
 
 func undrainCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Verb: "undrain", NeedsLink: true}
+	spec := fanout.CommandSpec{DryRunVerb: "undrain", NeedsSSHLink: true}
 	return &command.Command{
 		Name:      "undrain",
 		ArgsUsage: "MACHINE…|SELECTOR",
 		Summary:   "allow new sessions on a machine again",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(spec.Flags()...),
-		Run:       factory.Run(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
 	}
 }
 

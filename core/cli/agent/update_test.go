@@ -38,7 +38,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 
 func TestOnlyStoppedAgentIsExemptFromFailureCount(t *testing.T) { // R4
 	for code, want := range map[string]bool{"stopped": true, "agent_down": false, "rolled_back": false} {
-		if got := updateSpec.IsNotAttempted(fault.New(fault.Refused, code, "not updated")); got != want {
+		if got := updateSpec.IsNotAttemptedError(fault.New(fault.Refused, code, "not updated")); got != want {
 			t.Errorf("%s: got exempt = %t, want %t", code, got, want)
 		}
 	}

@@ -60,7 +60,7 @@ func (p *updatePlan) checkNowSupported(agent wire.MachineAgent) error {
 }
 
 func (p *updatePlan) checkPlaneForNow(ctx context.Context) error {
-	_, client, err := p.env.Call.Factory.Connect()
+	_, client, err := p.env.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -128,9 +128,9 @@ var updateCommandPattern = regexp.MustCompile(`fleet update \S+( --now| --wait)+
 // withTypedCommand makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
 func withTypedCommand(c *command.Call, hint string) string {
 	return updateCommandPattern.ReplaceAllStringFunc(hint, func(plain string) string {
-		var added []command.Change
+		var added []command.RerunChange
 		for _, name := range strings.Split(plain, " --")[1:] {
-			added = append(added, command.With(name))
+			added = append(added, command.WithFlag(name))
 		}
 		return c.RerunCommand(added...)
 	})
@@ -165,7 +165,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 		named += ", …"
 	}
 
-	c.Notef("this downgrades the agent on %s: %s", phrase.Count(len(older), "machine", "machines"), named)
+	c.Notef("this downgrades the agent on %s: %s", phrase.CountWithNoun(len(older), "machine", "machines"), named)
 	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}

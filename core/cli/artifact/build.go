@@ -53,7 +53,7 @@ func buildCommand(b installenv.Build) *command.Command {
 			command.Bool(&opts.server, "server", "pack planed and depotd instead, for fleet setup"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
@@ -143,7 +143,7 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		if err != nil {
 			return sdk.Description{}, "", err
 		}
-		return e.Catalog.Describe(ctx, path)
+		return e.Catalog.DescribeAndHash(ctx, path)
 	}
 
 	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, describe)
@@ -172,7 +172,7 @@ func runsOnMachines(d sdk.Description) bool { return d.Kind != sdk.KindTransport
 // plugins to the lock file. It returns the symbolic links as a map from name to target.
 func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, describe describeFunc) (map[string]string, error) {
 	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !runsOnMachines(d) })
-	if err := lock.Link(dir, firstparty.Program, own); err != nil {
+	if err := lock.LinkAndLockPlugins(dir, firstparty.Program, own); err != nil {
 		return nil, err
 	}
 
@@ -187,7 +187,7 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 		if err != nil {
 			return nil, err
 		}
-		if _, taken := l.Get(entry.File); taken {
+		if _, taken := l.Get(entry.FileName); taken {
 			return nil, fault.Usagef("--with %s: the artifact already has a plugin with this name", v)
 		}
 		l = l.With(entry)
@@ -225,7 +225,7 @@ type describeFunc func(ctx context.Context, path string) (sdk.Description, strin
 // another platform, the description is read from PATH.describe.json instead.
 func describeVendor(ctx context.Context, describe describeFunc, path, platform string, content []byte) (lock.Entry, error) {
 	hash := sha256.Sum256(content)
-	e := lock.Entry{File: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
+	e := lock.Entry{FileName: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
 	if platform == runtime.GOOS+"/"+runtime.GOARCH {
 		d, sum, err := describe(ctx, path)
 		if err != nil {
@@ -246,7 +246,7 @@ func describeVendor(ctx context.Context, describe describeFunc, path, platform s
 		}
 	}
 
-	if d := e.Description; !runsOnMachines(d) || d.FileName() != e.File {
+	if d := e.Description; !runsOnMachines(d) || d.FileName() != e.FileName {
 		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only probes and service managers whose file name matches their reported name", path, d.FileName())
 	}
 

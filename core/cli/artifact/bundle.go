@@ -46,7 +46,7 @@ To add one machine without a code, use fleet admit instead. With --image, this c
 			command.String(&opts.signersFile, "signers", "",
 				"`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
 		),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 

@@ -31,7 +31,7 @@ func (opts *bundleOptions) checkImage(p *localstate.Plane) error {
 
 // addImage puts the secrets of a new image into a bundle, and records the image for the team.
 func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name string, b *artifact.Bundle) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -51,14 +51,14 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 		b.GateFile, err = newJoinTokenFile(ctx, client, name, key)
 	case waiting.Gated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
-		b.GateFile, err = fetchGateTokenFile(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p})
+		b.GateFile, err = fetchGateTokenFile(ctx, keyring.TouchAdmitter{Client: client, Call: c.Call, Plane: p})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)
 	}
 
 	b.ImageKey = key.Encode()
-	return team.AddImage(ctx, factory.TeamSession(c, p, ""), name, key)
+	return team.AddImage(ctx, factory.TeamDeps(c, p, ""), name, key)
 }
 
 // newJoinTokenFile registers a new join token for an image, and returns it in the format of a gate token file. It does so
@@ -77,7 +77,7 @@ func newJoinTokenFile(ctx context.Context, client *planeclient.Client, name stri
 //
 // The plane reveals the token only when admitting a machine, so that the audit log names the user and --require-touch
 // applies. fetchGateTokenFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
-func fetchGateTokenFile(ctx context.Context, plane keyring.Admitter) ([]byte, error) {
+func fetchGateTokenFile(ctx context.Context, plane keyring.TouchAdmitter) ([]byte, error) {
 	unknown := secret.New("").Digest().Hex()
 	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, Name: "gate-token-for-image", ExpiresS: 1})
 	if err != nil {

@@ -15,10 +15,10 @@ func ImageCommand(b installenv.Build) *command.Command {
 	list := imagesCommand()
 	list.Name = "ls"
 	return &command.Command{
-		Name:        "image",
-		Summary:     "prepare disk images whose copies join automatically",
-		Replaceable: true,
-		Sub:         []*command.Command{buildImageCommand(b), list, retireCommand()},
+		Name:               "image",
+		Summary:            "prepare disk images whose copies join automatically",
+		ExternalMayReplace: true,
+		Sub:                []*command.Command{buildImageCommand(b), list, retireCommand()},
 	}
 }
 
@@ -38,7 +38,7 @@ machine. Images require a team.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.image},
 		Flags:      opts.flags(),
-		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			if opts.image == "" {
 				return fault.Usagef("the image name is empty")
 			}

@@ -18,7 +18,7 @@ func imagesCommand() *command.Command {
 		Summary: "list the team's disk images",
 		Help:    "Each file written by fleet image build has its own key and appears in its own row.",
 		Flags:   command.ListFlags(),
-		Run:     factory.Run(runImages),
+		Run:     factory.AdaptRun(runImages),
 	}
 }
 
@@ -46,7 +46,7 @@ func runImages(ctx context.Context, c *factory.Call) error {
 }
 
 func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
-	images, err := team.Images(ctx, factory.TeamSession(c, p, ""))
+	images, err := team.Images(ctx, factory.TeamDeps(c, p, ""))
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, doc, doc.Images)
+		return command.PrintJSONList(c.Call, doc, doc.Images)
 	}
 
 	if len(images) == 0 {

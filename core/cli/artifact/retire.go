@@ -23,7 +23,7 @@ join with a file from fleet admit.`,
 		MinArgs: 1,
 		MaxArgs: 1,
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(runRetire),
+		Run:     factory.AdaptRun(runRetire),
 	}
 }
 
@@ -34,7 +34,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	}
 
 	name := c.Arg(0)
-	retired, err := team.RetireImages(ctx, factory.TeamSession(c, p, ""), name)
+	retired, err := team.RetireImages(ctx, factory.TeamDeps(c, p, ""), name)
 	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
@@ -49,11 +49,11 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 			planeErr, command.Quote("fleet", "image", "retire", name))
 	}
 	if ended > 0 {
-		c.Notef("revoked %s at the plane", phrase.Count(ended, "join token", "join tokens"))
+		c.Notef("revoked %s at the plane", phrase.CountWithNoun(ended, "join token", "join tokens"))
 	}
 
 	if retired > 0 {
-		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir,
+		c.Notef("retired %s in %s%s", phrase.CountWithNoun(retired, "image", "images"), p.Team().Dir,
 			team.TextIfGit(p.Team(), "; commit the change to share it with your team"))
 	}
 
@@ -62,7 +62,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 
 // revokeJoinTokens revokes the join tokens of all images with this name, and returns how many it revoked.
 func revokeJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int, err error) {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return 0, err
 	}

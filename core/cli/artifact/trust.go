@@ -16,14 +16,14 @@ import (
 )
 
 func trustCommand(b installenv.Build) *command.Command {
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:       "trust",
 		SkipsSetup: true,
 		ArgsUsage:  "PUBLIC-KEY-FILE",
 		Summary:    "trust artifacts signed with a key",
 		MinArgs:    1,
 		MaxArgs:    1,
-		Run:        factory.Run(installenv.WithEnv(b, runTrust)),
+		Run:        factory.AdaptRun(installenv.WithEnv(b, runTrust)),
 	})
 }
 

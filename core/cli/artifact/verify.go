@@ -18,7 +18,7 @@ func verifyCommand(b installenv.Build) *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Flags:      command.JSONFlags(false),
-		Run:        factory.Run(installenv.WithEnv(b, runVerify)),
+		Run:        factory.AdaptRun(installenv.WithEnv(b, runVerify)),
 	}
 }
 

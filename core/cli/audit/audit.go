@@ -32,11 +32,11 @@ func Command() *command.Command {
 		Summary: "show the plane's audit log, or verify it",
 		Flags: command.ListFlags().With(
 			command.String(&opts.since, "since", "", "only entries since `TIME`: 24h, or 2026-01-31"),
-			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").SetAnywhere(&opts.machineSet),
+			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").TrackSet(&opts.machineSet),
 		),
 		OptionalSub: []*command.Command{verifyCommand()},
-		Mux:         command.Mux{CommitPoint: command.CommitOnOutput},
-		Run:         factory.Run(func(ctx context.Context, c *factory.Call) error { return runAudit(ctx, c, opts) }),
+		MuxPolicy:   command.MuxPolicy{CommitPoint: command.CommitOnOutput},
+		Run:         factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runAudit(ctx, c, opts) }),
 	}
 }
 
@@ -55,14 +55,14 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
 	filter := planeclient.AuditFilter{Machine: opts.machine, Since: since}
 	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
-		m, err := fanout.FindUndisputed(ctx, c, client, opts.machine)
+		m, err := fanout.FindUndisputedMachine(ctx, c, client, opts.machine)
 		if err != nil {
 			return err
 		}
@@ -126,9 +126,9 @@ func auditGrid(entries []wire.AuditEntry, names machineNames) *termtable.Grid {
 	for _, e := range entries {
 		detail := map[string]string{}
 		for key, value := range e.Detail {
-			detail[key] = printable.Timestamp(value, time.Local)
+			detail[key] = printable.ReformatRFC3339(value, time.Local)
 		}
-		g.Add(termtable.PlainCells(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
+		g.Add(termtable.PlainCells(fmt.Sprint(e.Seq), printable.LocalTime(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.FormatPairs(detail))...)
 	}
 

@@ -27,12 +27,12 @@ verified the removed entries, or if you are verifying it for the first time.
 A plane that was restored from a backup is missing its latest entries. If you know that this
 caused the failure, use --reset to accept the current chain.`,
 		Flags: command.JSONFlags(true).With(command.Bool(&opts.reset, "reset", "ignore the result of the previous verification")),
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runVerify(ctx, c, opts) }),
+		Run:   factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runVerify(ctx, c, opts) }),
 	}
 }
 
 func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

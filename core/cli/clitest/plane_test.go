@@ -227,7 +227,7 @@ func (p *plane) link(ctx context.Context, getenv func(string) string, name, host
 	if err != nil {
 		return err
 	}
-	return st.Links().Save(ctx, localstate.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", ServiceManager: "systemd",
+	return st.Links().Save(ctx, localstate.Link{MachineID: p.machines[name].id, MachineName: name, Host: host, Account: "ops", Scope: "user", ServiceManager: "systemd",
 		LastResult: "ok", LastResultAt: wire.TimeTextOf(time.Now())})
 }
 

@@ -11,9 +11,9 @@ import (
 func PrintedWithPlane(run func(*command.Call) error) string {
 	ls := &command.Command{Name: "ls", Run: func(_ context.Context, c *command.Call) error { return run(c) }}
 	app := &command.App{Name: "fleet", Commands: []*command.Command{ls}}
-	app.Scope = &command.Scope{
-		Flags:  func(*command.Call) []command.TypedFlag { return []command.TypedFlag{{Name: "plane", Value: "A"}} },
-		Exempt: func([]string) bool { return false },
+	app.HintScope = &command.HintScope{
+		Flags:           func(*command.Call) []command.TypedFlag { return []command.TypedFlag{{Name: "plane", Value: "A"}} },
+		IsExemptCommand: func([]string) bool { return false },
 	}
 
 	var out strings.Builder

@@ -27,46 +27,46 @@ func Candidates(ctx context.Context, call *command.Call, s command.CompletionSlo
 	argument := s.Flag == ""
 	switch {
 	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c.Call):
-		return completeLabels(ctx, c, s.Word), false
+		return completeLabels(ctx, c, s.TypedPrefix), false
 	case argument && s.Command == "cp":
-		return completeCopyArg(ctx, c, s.Word)
-	case s.AcceptsAny("MACHINE:PATH"):
-		return completeRemotePath(ctx, c, s.Word), false
-	case s.AcceptsAny("MACHINE", "MACHINES", "USER@MACHINE"):
-		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
-	case s.AcceptsAny("ORDER"), s.Flag == "batch":
+		return completeCopyArg(ctx, c, s.TypedPrefix)
+	case s.PlaceholderIncludesAny("MACHINE:PATH"):
+		return completeRemotePath(ctx, c, s.TypedPrefix), false
+	case s.PlaceholderIncludesAny("MACHINE", "MACHINES", "USER@MACHINE"):
+		return slices.DeleteFunc(completeMachines(ctx, c, s.TypedPrefix, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
+	case s.PlaceholderIncludesAny("ORDER"), s.Flag == "batch":
 		return completeOrders(ctx, c), false
-	case s.AcceptsAny("PERSON"), s.AcceptsAny("NAME") && takesPersonName(s.Command):
+	case s.PlaceholderIncludesAny("PERSON"), s.PlaceholderIncludesAny("NAME") && takesPersonName(s.Command):
 		return completePeople(ctx, c), false
-	case s.AcceptsAny("FINGERPRINT") && s.Flag != "team-admin":
+	case s.PlaceholderIncludesAny("FINGERPRINT") && s.Flag != "team-admin":
 		return completeKeys(ctx, c, s.Command), false
-	case s.AcceptsAny("SESSION"):
+	case s.PlaceholderIncludesAny("SESSION"):
 		return completeSessions(ctx, c), false
-	case s.AcceptsAny("WORKSPACE"), s.AcceptsAny("NAME") && strings.HasPrefix(s.Command, "workspace "):
+	case s.PlaceholderIncludesAny("WORKSPACE"), s.PlaceholderIncludesAny("NAME") && strings.HasPrefix(s.Command, "workspace "):
 		return completeWorkspaces(ctx, c), false
 	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // remote directories, so local paths would be wrong
-		paths := completePaths(ctx, c, c.Arg(0), "", s.Word)
+		paths := completePaths(ctx, c, c.Arg(0), "", s.TypedPrefix)
 		return slices.DeleteFunc(paths, func(p command.Candidate) bool { return !strings.HasSuffix(p.Word, "/") }), false
-	case s.AcceptsAny("HOST"):
+	case s.PlaceholderIncludesAny("HOST"):
 		for _, l := range reach.StoredLinks(c) {
-			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
-			// These commands also accept the name of a machine as HOST (see factory.FindHost).
-			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) {
-				found = append(found, command.Candidate{Word: l.Name, Description: l.Host})
+			found = append(found, command.Candidate{Word: l.Host, Description: l.MachineName})
+			// These commands also accept the name of a machine as HOST (see factory.ResolveHostArgument).
+			if l.MachineName != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) {
+				found = append(found, command.Candidate{Word: l.MachineName, Description: l.Host})
 			}
 		}
 	case s.Command == "ls" && s.Flag == "output":
 		found = []command.Candidate{{Word: "wide"}}
-	case s.AcceptsAny("SHELL"):
+	case s.PlaceholderIncludesAny("SHELL"):
 		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
 	}
 
-	return found, s.AcceptsAny("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
+	return found, s.PlaceholderIncludesAny("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
 }
 
 // hasMachines reports whether the command line already names machines, by an argument or by a selector.
 func hasMachines(c *command.Call) bool {
-	return len(c.Args) > 0 || c.FirstGiven(fanout.SelectionFlags()) != ""
+	return len(c.Args) > 0 || c.FirstGivenFlag(fanout.SelectionFlags()) != ""
 }
 
 // fetchCompletions asks the plane for the names or labels that start with prefix.
@@ -95,7 +95,7 @@ func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix strin
 	names, err := fetchCompletions(ctx, c, (*planeclient.Client).Names, prefix)
 	if err != nil {
 		for _, l := range reach.StoredLinks(c) {
-			names = append(names, l.Name)
+			names = append(names, l.MachineName)
 		}
 	}
 

@@ -20,7 +20,7 @@ import (
 // that opens a browser, or start an automatic update. Pressing Tab must never do that.
 
 func completeSessions(ctx context.Context, c *factory.Call) (found []command.Candidate) {
-	reach.IfConnected(ctx, c, c.Arg(0), func(a *agentclient.Client) {
+	reach.WithAgentIfConnected(ctx, c, c.Arg(0), func(a *agentclient.Client) {
 		if all, err := a.Sessions(ctx); err == nil {
 			for _, s := range all.Sessions {
 				found = append(found, command.Candidate{Word: s.ID, Description: s.State + " " + s.Argv0})
@@ -43,7 +43,7 @@ func completeWorkspaces(ctx context.Context, c *factory.Call) (found []command.C
 		}
 	}
 
-	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
+	reach.WithAgentIfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if all, err := a.Workspaces(ctx); err == nil {
 			for _, w := range all.Workspaces {
 				found = append(found, command.Candidate{Word: w.Name})
@@ -65,11 +65,11 @@ const (
 func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
-	var workDir reach.WorkDir
+	var workDir reach.WorkDirFlags
 	c.Bind(workDir.Flags())
 	workspace := workDir.Workspace
 
-	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
+	reach.WithAgentIfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if workspace != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
 			w, err := a.Workspace(ctx, workspace)
 			if err != nil {

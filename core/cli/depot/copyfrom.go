@@ -18,7 +18,7 @@ type copyFromOptions struct {
 
 func copyFromCommand() *command.Command {
 	opts := new(copyFromOptions)
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:      "copy-from",
 		ArgsUsage: "URL|s3://BUCKET[/PREFIX]",
 		Summary:   "copy the team's releases from a previous depot",
@@ -33,7 +33,7 @@ removed after the move can reappear; remove it again with fleet release rm.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.url},
 		Flags:      opts.flags().With(keyring.SignKeyFlag(&opts.signKey)),
-		Run:        factory.Run(opts.run),
+		Run:        factory.AdaptRun(opts.run),
 	})
 }
 

@@ -31,19 +31,19 @@ and other commands to a machine without a link: see --or-depot.
 
 Run fleet depot serve on a server, then run the command it prints on your workstation. An
 S3-compatible bucket also works: see fleet help depot use.`,
-		Replaceable: true,
-		Sub:         []*command.Command{useCommand(b), showCommand(), copyFromCommand(), forgetCommand(), serve},
+		ExternalMayReplace: true,
+		Sub:                []*command.Command{useCommand(b), showCommand(), copyFromCommand(), forgetCommand(), serve},
 	}
 }
 
 func forgetCommand() *command.Command {
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:    "forget",
 		Summary: "stop using the current depot",
 		Help: `Orders that were already submitted still upload their output. This workstation keeps its key, so
 it can read that output if you select the depot again. In a team, the whole team stops using the
 depot.`,
-		Run: factory.Run(runForget),
+		Run: factory.AdaptRun(runForget),
 	})
 }
 
@@ -64,7 +64,7 @@ func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error
 		return err
 	}
 
-	program, found, _ := clipath.FindProgram(self, "depotd")
+	program, found, _ := clipath.FindHelperProgram(self, "depotd")
 	if !found {
 		program, err = exec.LookPath("depotd")
 	}

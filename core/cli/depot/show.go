@@ -48,7 +48,7 @@ order free.
 The exit code is 5 if no depot is configured, but 0 if the depot does not respond. To test the
 depot, run fleet depot use again.`,
 		Flags: command.JSONFlags(false),
-		Run:   factory.Run(runShow),
+		Run:   factory.AdaptRun(runShow),
 	}
 }
 

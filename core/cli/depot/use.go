@@ -55,7 +55,7 @@ differ.`,
 			command.Bool(&opts.forRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -125,14 +125,14 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	if mode.InDepot() && m.to.Bucket == "" {
 		// Once the new depot has the team's directory, it serves the copies only to members. The exchange also shows
 		// whether a colleague has already moved the team.
-		copyErr = team.SyncDirectoryAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
+		copyErr = team.SyncDirectoryAt(ctx, factory.TeamDeps(c, m.plane, opts.signKey), m.to)
 		if now, _ := m.previousDepot(); now != nil && *now == m.to {
 			return saveChoice(c, m.plane, m.to)
 		}
 	}
 
 	triedPrevious := !m.plane.Changes().Has(localstate.DepotChange)
-	if err := c.Factory.ExchangeError(); triedPrevious && errors.Is(err, depot.ErrUnreachable) {
+	if err := c.Factory.LastTeamSyncError(); triedPrevious && errors.Is(err, depot.ErrUnreachable) {
 		copyErr = err // do not wait for it again
 	}
 	if copies && copyErr == nil {

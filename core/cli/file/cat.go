@@ -27,12 +27,12 @@ func catCommand(via reach.Reach) *command.Command {
 		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Int(&opts.offset, "from", 0, "start at byte `N`"),
-			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").SetAnywhere(&opts.bytesSet),
+			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").TrackSet(&opts.bytesSet),
 			opts.path.workspace.Flag(),
 			command.JSONErrorsFlag(),
 		},
-		Mux: command.Mux{CommitPoint: command.CommitOnSuccess}, // fleet-host prints a large file, because it can resume
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCat(ctx, c, via, opts) }),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnSuccess}, // fleet-host prints a large file, because it can resume
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCat(ctx, c, via, opts) }),
 	}
 }
 

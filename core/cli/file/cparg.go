@@ -95,15 +95,15 @@ func checkSelectedSources(c *command.Call) error {
 
 // fetchCommand returns the fleet run command that downloads the sources from the selected machines.
 func fetchCommand(c *command.Call, sources []string, dir string) string {
-	changes := []command.Change{
+	changes := []command.RerunChange{
 		fanout.AsRunCommand(),
 		command.WithArgs("without SRC and DST", nil),
-		command.Without(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
+		command.WithoutFlags(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
 	}
 	for _, word := range sources {
-		changes = append(changes, command.WithAnother("fetch", cmp.Or(word[1:], ".")))
+		changes = append(changes, command.WithExtraFlagValue("fetch", cmp.Or(word[1:], ".")))
 	}
-	return c.RerunCommand(append(changes, command.WithValue("to", dir))...)
+	return c.RerunCommand(append(changes, command.WithFlagValue("to", dir))...)
 }
 
 // selectedDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.
@@ -161,8 +161,8 @@ func localError(err error) error {
 	if final == nil {
 		return err
 	}
-	if f := fault.Of(final); f.Exit == fault.NotFound {
-		f.Exit = fault.Failure
+	if f := fault.Of(final); f.ExitStatus == fault.NotFound {
+		f.ExitStatus = fault.Failure
 		return f
 	}
 	return final

@@ -43,7 +43,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 					return agentclient.CopyOutcome{WasAccepted: true}, errors.New("the cable broke")
 				})
 
-				if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || attempts != x.attempts {
+				if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || attempts != x.attempts {
 					t.Errorf("%d attempts: %v", attempts, err)
 				}
 			})
@@ -58,7 +58,7 @@ func TestInterruptedCopySaysHowToResume(t *testing.T) {
 		_, err := new(transfer).runWithRetries(ctx, func(context.Context, bool) (agentclient.CopyOutcome, error) {
 			return agentclient.CopyOutcome{WasAccepted: begun}, ctx.Err()
 		})
-		if f := fault.Of(err); f.Exit != fault.Interrupted || f.Msg != "interrupted" || f.Hint != want {
+		if f := fault.Of(err); f.ExitStatus != fault.Interrupted || f.Msg != "interrupted" || f.Hint != want {
 			t.Errorf("begun %t: %#v", begun, f)
 		}
 	}

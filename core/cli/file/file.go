@@ -59,7 +59,7 @@ func (p remotePath) check(mayBeHome bool) error {
 // checkNamesFile rejects an empty PATH, which would refer to the home directory instead of a file.
 func (p remotePath) checkNamesFile(c *command.Call) error {
 	if _, path, _ := p.split(); path == "" {
-		return fault.Usagef("%q: PATH is missing", p.raw).WithHint("usage: %s", c.Usage)
+		return fault.Usagef("%q: PATH is missing", p.raw).WithHint("usage: %s", c.UsageLine)
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (p remotePath) open(ctx context.Context, c *factory.Call, via reach.Reach) 
 	if err != nil {
 		return nil, "", err
 	}
-	path, err = p.workspace.Resolve(ctx, agent, path)
+	path, err = p.workspace.ResolvePath(ctx, agent, path)
 	if err != nil {
 		agent.Close()
 		return nil, "", err
@@ -87,7 +87,7 @@ type matchFlag struct {
 
 func (m *matchFlag) flag() command.Flag {
 	const usage = "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"
-	return command.String(&m.etag, "if-match", "", usage).SetAnywhere(&m.set)
+	return command.String(&m.etag, "if-match", "", usage).TrackSet(&m.set)
 }
 
 // check rejects an empty --if-match, which a script might pass after failing to get an ETag. Without this check, fleet
@@ -102,7 +102,7 @@ func (m matchFlag) check() error {
 // quietOnClosedPipe replaces the error for a closed output pipe with the exit code for SIGPIPE.
 func quietOnClosedPipe(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
-		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+		return &command.SilentExit{Status: 128 + int(syscall.SIGPIPE)}
 	}
 	return err
 }

@@ -49,8 +49,8 @@ func lsCommand(via reach.Reach) *command.Command {
 			command.Bool(&opts.directoryItself, "d", "show the attributes of a directory, not its entries").Alias("directory"),
 			opts.path.workspace.Flag(),
 		),
-		Mux: command.Mux{CommitPoint: command.CommitOnOutput},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via, opts) }),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput},
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via, opts) }),
 	}
 }
 
@@ -150,7 +150,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 		}
 
 		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
-		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.Truncate(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
+		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.EscapeAndTruncate(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
 			termtable.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, termtable.Cell{Text: name, Shade: shade})
 	}
 

@@ -19,7 +19,7 @@ type rmOptions struct {
 
 func rmCommand(via reach.Reach) *command.Command {
 	var opts rmOptions
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:      "rm",
 		ArgsUsage: "MACHINE:PATH",
 		Summary:   "remove a file, a link or an empty directory",
@@ -30,7 +30,7 @@ func rmCommand(via reach.Reach) *command.Command {
 			opts.match.flag(),
 			opts.path.workspace.Flag(),
 		},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
 	})
 }
 
@@ -51,7 +51,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 
 	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
-		return f.WithHint("to remove the directory with all its contents, run: %s", c.RerunCommand(command.WithFirst("r"), command.Compact()))
+		return f.WithHint("to remove the directory with all its contents, run: %s", c.RerunCommand(command.WithFlagFirst("r"), command.WithShortFlagsFirst()))
 	}
 
 	return err

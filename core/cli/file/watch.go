@@ -50,7 +50,7 @@ file system.`,
 			command.String(&opts.resumeToken, "from", "", "resume after the event with this `TOKEN`"),
 			opts.path.workspace.Flag(),
 		},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWatch(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runWatch(ctx, c, via, opts) }),
 	}
 }
 
@@ -75,7 +75,7 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 type eventPrinter struct{ one *fanout.MachineCall }
 
 func (p eventPrinter) printNote(text string) {
-	p.one.Notef("fleet: %s: %s", phrase.MachineName(p.one.Name, p.one.ID), text)
+	p.one.Notef("fleet: %s: %s", phrase.MachineNameOrID(p.one.Name, p.one.ID), text)
 }
 
 func (p eventPrinter) print(ev wire.WatchEvent) error {

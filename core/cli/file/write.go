@@ -34,17 +34,17 @@ func writeCommand(via reach.Reach) *command.Command {
 			"either the input or the file is not a JSON object, nothing changes. A file created by merge-json is private. Missing " +
 			"directories are created, and are private if the file is.",
 		MinArgs: 1, MaxArgs: 1,
-		ReadsInput: true,
+		ReadsStdin: true,
 		Positional: []*string{&opts.path.raw},
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.mode, "mode", "", "set the octal `MODE`").SetAnywhere(&opts.modeSet),
+			command.String(&opts.mode, "mode", "", "set the octal `MODE`").TrackSet(&opts.modeSet),
 			command.Choice(&opts.onConflict, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail",
 				wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail),
 			inPlaceFlag(&opts.inPlace),
 			opts.match.flag(),
 			opts.path.workspace.Flag(),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWrite(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runWrite(ctx, c, via, opts) }),
 	}
 }
 
@@ -87,7 +87,7 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 		put.OnConflict = wire.ConflictInPlace
 	}
 
-	info, err := agent.Write(ctx, path, put, c.Input())
+	info, err := agent.Write(ctx, path, put, c.InterruptibleStdin())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
 		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.DisplayName()))
 	}

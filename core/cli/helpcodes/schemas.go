@@ -53,7 +53,7 @@ func SchemaTopic() command.Topic {
 NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
 part, such as machine. Later versions may add fields, but never rename a field or change its
 type. With --jsonl, list commands print one item per line.`,
-		Index:     func() [][2]string { return topicIndex(schemaTable) },
+		IndexRows: func() [][2]string { return topicIndex(schemaTable) },
 		EntryPage: jsonSchema,
 	}
 }

@@ -16,9 +16,9 @@ import (
 )
 
 func audienceCommand(b installenv.Build) *command.Command {
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:      "audience",
-		Group:     command.AdvancedGroup,
+		HelpGroup: command.AdvancedGroup,
 		ArgsUsage: "MACHINE ADDRESS",
 		Summary:   "record a machine's encryption key for orders",
 		Help: `fleet needs a machine's encryption key to submit orders, and learns it automatically when it
@@ -31,7 +31,7 @@ this command with an ADDRESS that begins with renewed-. fleet verifies that valu
 old encryption key and the signing key, so you do not need access to the machine.`,
 		MinArgs: 2,
 		MaxArgs: 2,
-		Run:     factory.Run(installenv.WithEnv(b, runAudience)),
+		Run:     factory.AdaptRun(installenv.WithEnv(b, runAudience)),
 	})
 }
 
@@ -48,7 +48,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func exportCommand() *command.Command {
-	return &command.Command{Name: "export", Summary: "print all links as one JSON document", Flags: command.JSONFlags(false), Run: factory.Run(runExport)}
+	return &command.Command{Name: "export", Summary: "print all links as one JSON document", Flags: command.JSONFlags(false), Run: factory.AdaptRun(runExport)}
 }
 
 // runExport prints the links. It omits each link's last connection result, which is meaningless on another

@@ -27,15 +27,15 @@ type importOptions struct {
 
 func importCommand() *command.Command {
 	var opts importOptions
-	return command.WithJSONResult(&command.Command{
-		Name:            "import",
-		ArgsUsage:       "[FILE|-]",
-		Summary:         "import links from an exported document, keeping existing links",
-		Help:            "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
-		MaxArgs:         1,
-		DefaultsToInput: true,
-		Positional:      []*string{&opts.file},
-		Run:             factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
+	return command.WithJSONDone(&command.Command{
+		Name:                  "import",
+		ArgsUsage:             "[FILE|-]",
+		Summary:               "import links from an exported document, keeping existing links",
+		Help:                  "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
+		MaxArgs:               1,
+		ReadsStdinWithoutArgs: true,
+		Positional:            []*string{&opts.file},
+		Run:                   factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
 	})
 }
 
@@ -75,19 +75,19 @@ func filterNewLinks(c *command.Call, existing, given []localstate.Link) (added [
 	linked := map[string]bool{}
 	holders := map[[3]string]string{}
 	for _, l := range existing {
-		linked[l.Machine] = true
-		holders[l.InstallationKey()] = l.Machine
+		linked[l.MachineID] = true
+		holders[l.InstallationKey()] = l.MachineID
 	}
 
 	for _, l := range given {
 		holder, taken := holders[l.InstallationKey()]
 		switch {
-		case linked[l.Machine]:
+		case linked[l.MachineID]:
 			existed++
 		case taken && l.DataDir != "":
-			c.Notef("skipped %s: its directory on %s is already linked to machine %s", phrase.MachineName(l.Name, l.Machine), l.Host, holder)
+			c.Notef("skipped %s: its directory on %s is already linked to machine %s", phrase.MachineNameOrID(l.MachineName, l.MachineID), l.Host, holder)
 		default:
-			holders[l.InstallationKey()] = l.Machine
+			holders[l.InstallationKey()] = l.MachineID
 			added = append(added, l)
 		}
 	}
@@ -97,9 +97,9 @@ func filterNewLinks(c *command.Call, existing, given []localstate.Link) (added [
 
 // readImport reads at most one byte more than maxImport, so that parseLinks notices a document that is too large.
 func readImport(c *command.Call, file string) ([]byte, error) {
-	in := c.Input()
+	in := c.InterruptibleStdin()
 	if file != "" && file != "-" {
-		f, err := textfile.Open(file)
+		f, err := textfile.OpenInterruptible(file)
 		if err != nil {
 			return nil, err
 		}
@@ -135,14 +135,14 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 	for i := range doc.Links {
 		l := &doc.Links[i]
 		switch {
-		case !wire.IsMachineID(l.Machine) || seen[l.Machine]:
-			return doc, invalid("link %d: the machine ID %q is invalid or appears twice", i+1, l.Machine)
-		case l.Name != "" && wire.CheckName(l.Name) != nil:
-			return doc, invalid("link %d: %q: %s", i+1, l.Name, wire.ErrName)
+		case !wire.IsMachineID(l.MachineID) || seen[l.MachineID]:
+			return doc, invalid("link %d: the machine ID %q is invalid or appears twice", i+1, l.MachineID)
+		case l.MachineName != "" && wire.CheckName(l.MachineName) != nil:
+			return doc, invalid("link %d: %q: %s", i+1, l.MachineName, wire.ErrName)
 		case l.Host == "" || strings.HasPrefix(l.Host, "-") || phrase.Sanitize(l.Host) != l.Host:
 			return doc, invalid("link %d: %q is not an SSH destination", i+1, l.Host)
 		}
-		seen[l.Machine] = true
+		seen[l.MachineID] = true
 		l.LastResult, l.LastResultAt = "", ""
 	}
 

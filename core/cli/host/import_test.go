@@ -15,7 +15,7 @@ func FuzzParseLinks(f *testing.F) {
 			return
 		}
 		for _, l := range doc.Links {
-			if !wire.IsMachineID(l.Machine) || l.Host == "" || l.Host[0] == '-' {
+			if !wire.IsMachineID(l.MachineID) || l.Host == "" || l.Host[0] == '-' {
 				t.Errorf("parsed link: got %+v, want a machine ID and a host that is not an option", l)
 			}
 		}

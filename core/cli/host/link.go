@@ -40,7 +40,7 @@ In a team, the new link replaces the team's link, unless you pass --local.`,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
 			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "do not save the link in the team's directory")),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -52,7 +52,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	fanout.NoteFullName(c.Call, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
+	fanout.PrintPrefixMatch(c.Call, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
 	former, _, err := p.Links().Get(m.ID)
 	if err != nil {
 		return err
@@ -77,12 +77,12 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err == nil && opts.local {
 		err = p.Changes().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
-	if err == nil && !opts.local && l.Name == opts.machine {
-		err = p.Changes().QueueName(m.ID, l.Name)
+	if err == nil && !opts.local && l.MachineName == opts.machine {
+		err = p.Changes().QueueName(m.ID, l.MachineName)
 	}
 
-	return c.PrintResult(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
-		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
+	return c.PrintResult(phrase.WithMachineRef(l.MachineID, l.MachineName, linkDoc{wire.SchemaLink, l}), err, func() error {
+		c.Stdout.Printf("%s  %s  %s\n", l.MachineID, l.MachineName, l.Host)
 		for _, old := range connectionsByOtherRoutes(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
 		}
@@ -101,7 +101,7 @@ func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate
 		return nil
 	}
 
-	s, err := mux.Running(ctx, o)
+	s, err := mux.ConnectIfRunning(ctx, o)
 	if s == nil || err != nil {
 		return nil
 	}
@@ -111,8 +111,8 @@ func connectionsByOtherRoutes(ctx context.Context, c *factory.Call, l localstate
 		return nil
 	}
 
-	return slices.DeleteFunc(a.Mux.Connections, func(w wire.MuxConnection) bool {
-		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.Machine)
+	return slices.DeleteFunc(a.MuxStatus.Connections, func(w wire.MuxConnection) bool {
+		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.MachineID)
 	})
 }
 

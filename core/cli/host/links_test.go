@@ -33,7 +33,7 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 
 func TestExportedLinksCanBeImported(t *testing.T) {
 	a := inprocess.NewPlane(t)
-	link := localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, LastResult: "ok", LastResultAt: "2026-01-02T03:04:05Z"}
+	link := localstate.Link{MachineID: clitest.IDWeb, MachineName: "web-1", Host: "dana@web", SSHArgs: []string{"-p", "2222"}, LastResult: "ok", LastResultAt: "2026-01-02T03:04:05Z"}
 	if err := a.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestImportWritesLinksOnce(t *testing.T) {
 	f := inprocess.NewPlane(t)
 	var links []localstate.Link
 	for i := range n {
-		links = append(links, localstate.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
+		links = append(links, localstate.Link{MachineID: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
 	}
 
 	text, _ := json.Marshal(map[string]any{"schema": wire.SchemaLinks, "plane": f.URL, "links": links})
@@ -97,21 +97,21 @@ func TestImportWritesLinksOnce(t *testing.T) {
 
 func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	link := localstate.Link{Machine: inprocess.IDGone, Name: "web-1", Host: "web", DataDir: "/data"}
+	link := localstate.Link{MachineID: inprocess.IDGone, MachineName: "web-1", Host: "web", DataDir: "/data"}
 	if err := p.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
 
 	export, _, _ := p.Run("host", "export")
 	file := filepath.Join(t.TempDir(), "links.json")
-	link.Machine = clitest.IDWeb
+	link.MachineID = clitest.IDWeb
 	if err := errors.Join(os.WriteFile(file, []byte(export), 0o600), p.State().Links().Save(t.Context(), link)); err != nil {
 		t.Fatal(err)
 	}
 
 	_, errOut, exit := p.Run("host", "import", file)
 	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 ||
-		links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
+		links[0].MachineID != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
 		t.Errorf("host import: got exit %v, stderr %q, links %v; want exit 0, the working link kept and a notice about it", exit, errOut, links)
 	}
 }

@@ -15,11 +15,11 @@ import (
 
 func lsCommand() *command.Command {
 	return &command.Command{
-		Name:    "ls",
-		Summary: "list the links",
-		Flags:   command.ListFlags(),
-		Mux:     command.Mux{CommitPoint: command.CommitOnOutput},
-		Run:     factory.Run(runLs),
+		Name:      "ls",
+		Summary:   "list the links",
+		Flags:     command.ListFlags(),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput},
+		Run:       factory.AdaptRun(runLs),
 	}
 }
 
@@ -32,7 +32,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	switch {
 	case c.JSONLines:
 		for _, l := range links {
-			if err := c.PrintJSON(phrase.WithMachineRef(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
+			if err := c.PrintJSON(phrase.WithMachineRef(l.MachineID, l.MachineName, linkDoc{wire.SchemaLink, l})); err != nil {
 				return err
 			}
 		}
@@ -53,7 +53,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	for _, l := range links {
 		if l.LastResult == "host_key_changed" {
 			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s",
-				l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
+				l.MachineName, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
 		}
 	}
 
@@ -75,8 +75,8 @@ func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
 			l.Host += " (sudo)"
 		}
 
-		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host},
-			termtable.Cell{Text: l.LastResult, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
+		g.Add(termtable.Cell{Text: l.MachineName}, termtable.Cell{Text: l.Host},
+			termtable.Cell{Text: l.LastResult, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.MachineID})
 	}
 
 	return g

@@ -10,15 +10,15 @@ import (
 func TestTablesAtDifferentWidths(t *testing.T) {
 	now := clitest.At("2026-01-02T03:04:05Z").Time
 	links := []localstate.Link{
-		{Machine: clitest.IDWeb, Name: "web-1", Host: "web-1.example.org", LastResult: "ok", LastResultAt: "2026-01-02T03:04:01Z"},
+		{MachineID: clitest.IDWeb, MachineName: "web-1", Host: "web-1.example.org", LastResult: "ok", LastResultAt: "2026-01-02T03:04:01Z"},
 		{
-			Machine:      clitest.IDWeb2,
-			Name:         "web-2",
+			MachineID:    clitest.IDWeb2,
+			MachineName:  "web-2",
 			Host:         "dana@a-very-long-host-name.with.many.labels.example.org:2222",
 			LastResult:   "host_key_changed",
 			LastResultAt: "2025-12-31T03:04:01Z",
 		},
-		{Machine: clitest.IDNew, Name: "new", Host: "new"},
+		{MachineID: clitest.IDNew, MachineName: "new", Host: "new"},
 	}
 
 	clitest.GoldenTable(t, "grid-links", linkGrid(links, now))

@@ -16,7 +16,7 @@ type unlinkOptions struct {
 
 func unlinkCommand() *command.Command {
 	var opts unlinkOptions
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:       "unlink",
 		ArgsUsage:  "MACHINE",
 		Summary:    "remove a link",
@@ -24,7 +24,7 @@ func unlinkCommand() *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.machine},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runUnlink(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runUnlink(ctx, c, opts) }),
 	})
 }
 
@@ -46,5 +46,5 @@ func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
 		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
 	}
 
-	return plane.Links().Remove(ctx, l.Machine)
+	return plane.Links().Remove(ctx, l.MachineID)
 }

@@ -21,7 +21,7 @@ func TestStaleDirectoryReadmitsNoMachine(t *testing.T) { // R57
 	env := map[string]string{"HOME": t.TempDir()}
 	plane := statetest.InDepotTeam(t, env["HOME"], depot.URL)
 	c := factory.CallOf(&command.Call{Stderr: command.NewText(io.Discard), Getenv: func(name string) string { return env[name] }})
-	if err := c.Factory.UpdateTeamChoice(plane, plane.Team(), func(choice *localstate.TeamSettings) { choice.Dir = plane.Team().Dir }); err != nil {
+	if err := c.Factory.UpdateTeamSettings(plane, plane.Team(), func(choice *localstate.TeamSettings) { choice.Dir = plane.Team().Dir }); err != nil {
 		t.Fatal(err)
 	}
 	c.Factory.RefetchTeam(plane)

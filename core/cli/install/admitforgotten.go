@@ -32,14 +32,14 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 	}
 
 	var ids []string
-	plan.call.Notef("The plane has forgotten %s:", phrase.Count(len(forgotten), "machine", "machines"))
+	plan.call.Notef("The plane has forgotten %s:", phrase.CountWithNoun(len(forgotten), "machine", "machines"))
 	for _, m := range forgotten {
 		plan.call.Notef("  %s  %s", m.ID, m.Name)
 		ids = append(ids, m.ID)
 	}
 
 	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 0 {
-		plan.call.Notef("waiting up to %.0f seconds for %s to ask", requestTimeout.Seconds(), phrase.Count(len(silent), "machine", "machines"))
+		plan.call.Notef("waiting up to %.0f seconds for %s to ask", requestTimeout.Seconds(), phrase.CountWithNoun(len(silent), "machine", "machines"))
 		if err := awaitRequests(ctx, plan.readmitter, silent, plan.client.Readmissions); err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func errManyNotAsking(machines []teamdir.Machine) error {
 	for _, m := range machines {
 		names = append(names, m.DisplayName())
 	}
-	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.JoinNames(names)).
+	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.JoinNamesTruncated(names)).
 		WithSteps(
 			remedy.Fix("a running machine asks within ten minutes, or two check-in intervals; then run", "admit", "--again"),
 			remedy.Fix("for the details of one machine, run", "admit", names[0], "--again"),

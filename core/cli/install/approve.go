@@ -64,7 +64,7 @@ unconfirmed=serial, and receive no per-machine files from --each unless you pass
 			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
 		).With(opts.catchUp.Flags()...),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -104,16 +104,16 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 		return err
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p}, code, labels)
+	return opts.approveCode(ctx, keyring.TouchAdmitter{Client: client, Call: c.Call, Plane: p}, code, labels)
 }
 
 // approveCode approves a machine on which a user has run agentd enroll.
-func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admitter, code join.Code, labels map[string]string) error {
+func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.TouchAdmitter, code join.Code, labels map[string]string) error {
 	c, p := plane.Call, plane.Plane
 	waits, err := plane.EnrollmentByCode(ctx, code.Short)
 	if err != nil {
@@ -179,12 +179,12 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 }
 
 // sendApproval asks for the touch of a security key if the plane requires it.
-func sendApproval(ctx context.Context, plane keyring.Admitter, req wire.CodeRequest) (wire.Enrolled, error) {
+func sendApproval(ctx context.Context, plane keyring.TouchAdmitter, req wire.CodeRequest) (wire.Enrolled, error) {
 	did, err := plane.Approve(ctx, req)
 	if !keyring.IsTouchRequired(err) {
 		return did, err
 	}
-	if req.Touch, err = keyring.SignWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
+	if req.Touch, err = keyring.SignAdmitWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
 		return did, err
 	}
 	return plane.Approve(ctx, req)
@@ -233,7 +233,7 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 // slow machine.
 const firstCheckInTimeout = 2 * time.Minute
 
-func awaitFirstCheckIn(ctx context.Context, plane keyring.Admitter, m wire.Machine) {
+func awaitFirstCheckIn(ctx context.Context, plane keyring.TouchAdmitter, m wire.Machine) {
 	plane.Call.Notef("waiting for %s to check in before sending its releases", m.Name)
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()

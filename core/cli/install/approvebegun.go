@@ -65,6 +65,6 @@ func (one imageCopy) cannotResume(err error) bool {
 	if err == nil || one.interruptedApproval == nil {
 		return false
 	}
-	exit := fault.Of(err).Exit
+	exit := fault.Of(err).ExitStatus
 	return exit == fault.Refused || exit == fault.Usage || exit == fault.NotFound
 }

@@ -70,7 +70,7 @@ type approvalDoc struct {
 // approvalRun is one run of fleet approve for copies.
 type approvalRun struct {
 	*approveOptions
-	plane         keyring.Admitter
+	plane         keyring.TouchAdmitter
 	labels        map[string]string // of --label
 	choices       []chosenCopy
 	waitingCopies waitingCopies
@@ -85,12 +85,12 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 		}
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	a := &approvalRun{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
+	a := &approvalRun{approveOptions: opts, plane: keyring.TouchAdmitter{Client: client, Call: c, Plane: p}, labels: labels,
 		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Blocked: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)
 	a.waitingCopies = waiting
@@ -193,7 +193,7 @@ func (a *approvalRun) noteUnlisted(copies []imageCopy) {
 	}
 
 	if len(copies) > 0 {
-		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.Count(len(copies), "waiting machine", "waiting machines"))
+		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.CountWithNoun(len(copies), "waiting machine", "waiting machines"))
 	}
 }
 
@@ -238,7 +238,7 @@ func (a *approvalRun) confirm(ctx context.Context) error {
 	}
 
 	if len(forgetful) > 0 {
-		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.JoinNames(forgetful))
+		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.JoinNamesTruncated(forgetful))
 		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a persistent partition")
 	}
 
@@ -261,7 +261,7 @@ func (a *approvalRun) confirm(ctx context.Context) error {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
 	}
 
-	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.Count(len(a.choices), "machine", "machines")))
+	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.CountWithNoun(len(a.choices), "machine", "machines")))
 	if err != nil || agreed {
 		return err
 	}
@@ -358,7 +358,7 @@ func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error)
 // isRefusal reports whether the plane definitely did not admit the machine, so that the approval's record can be
 // deleted.
 func isRefusal(err error) bool {
-	exit := fault.Of(err).Exit
+	exit := fault.Of(err).ExitStatus
 	return exit == fault.Refused || exit == fault.Usage || exit == fault.NeedPerson
 }
 
@@ -423,7 +423,7 @@ func (a *approvalRun) printResult(failure error) error {
 	}
 
 	if len(a.doc.Absent) > 0 {
-		c.Notef("not currently waiting: %s", phrase.JoinNames(a.doc.Absent))
+		c.Notef("not currently waiting: %s", phrase.JoinNamesTruncated(a.doc.Absent))
 	}
 	if err == nil && len(a.doc.Admitted) == 0 {
 		c.Notef("all machines in the file are already admitted")
@@ -443,13 +443,13 @@ func (a *approvalRun) printJSON(err error) error {
 	if err := a.plane.Call.PrintJSON(a.doc); err != nil {
 		return err
 	}
-	return &command.Exit{Status: f.Exit}
+	return &command.SilentExit{Status: f.ExitStatus}
 }
 
 func (a *approvalRun) unapprovedError() error {
 	switch {
 	case len(a.doc.Blocked) > 0:
-		return fault.New(fault.Refused, "held", "%s held", phrase.Count(len(a.doc.Blocked), "request is", "requests are")).
+		return fault.New(fault.Refused, "held", "%s held", phrase.CountWithNoun(len(a.doc.Blocked), "request is", "requests are")).
 			WithHint("%s", cmp.Or(strings.Join(a.waitingCopies.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").

@@ -62,7 +62,7 @@ func (x keyExchange) savePending(p *localstate.Plane, code join.Code, name strin
 func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().PendingApprovals() // they only improve the hint
 	begun := all[code.Short]
-	if begun.AudienceKey == "" || fault.Of(err).Exit != fault.NotFound {
+	if begun.AudienceKey == "" || fault.Of(err).ExitStatus != fault.NotFound {
 		return err
 	}
 	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s",

@@ -32,7 +32,7 @@ type codeAdmitter struct {
 // cannot prompt, or if the problem is anything other than a missing login.
 func anonymousClient(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
-	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasToken() || !c.Interactive() {
+	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasAutomationToken() || !c.Interactive() {
 		return nil, nil, was
 	}
 	p, err := c.Factory.Plane()

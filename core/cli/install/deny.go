@@ -18,7 +18,7 @@ func denyCommand(b installenv.Build) *command.Command {
 		MinArgs:   1,
 		MaxArgs:   1,
 		Flags:     command.JSONFlags(false),
-		Run:       factory.Run(installenv.WithEnv(b, runDeny)),
+		Run:       factory.AdaptRun(installenv.WithEnv(b, runDeny)),
 	}
 }
 
@@ -33,7 +33,7 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 
-	_, client, err := e.Call.Factory.Connect()
+	_, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func openDevices(text []byte) (r *csv.Reader, header []string) {
 }
 
 func readDevices(file string, notef func(string, ...any)) ([]device, error) {
-	text, err := textfile.ReadFile(file, maxDevicesFile)
+	text, err := textfile.ReadDecoded(file, maxDevicesFile)
 	if err != nil {
 		return nil, fault.Usagef("cannot read --from: %w", err)
 	}

@@ -49,7 +49,7 @@ func (opts *installOptions) findFormerName(
 
 // formerMachine returns the only machine that has a link to the install's server and account, if it no longer runs.
 func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
-	route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
+	route, err := e.Resolver.ResolveChain(ctx, o.Host, o.SSH)
 	if err != nil { // the install reports it
 		return old, false
 	}
@@ -66,11 +66,11 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 		return old, false
 	}
 
-	entry, err := p.TeamEntries().Get(links[0].Machine)
+	entry, err := p.TeamEntries().Get(links[0].MachineID)
 	if err != nil || entry.Labels[naming.UnconfirmedLabel] != "" { // the install would confirm a name that the machine has chosen
 		return old, false
 	}
 
-	old, err = client.Machine(ctx, links[0].Machine)
-	return old, err == nil && !install.IsAgentRunning(old) && old.Name == links[0].Name
+	old, err = client.Machine(ctx, links[0].MachineID)
+	return old, err == nil && !install.IsAgentRunning(old) && old.Name == links[0].MachineName
 }

@@ -73,7 +73,7 @@ func (l *hostList) nameOption(host, address string) []string {
 func (l *hostList) warnOfUnusableNames(c *command.Call) {
 	if len(l.unusableNames) > 0 {
 		c.Notef("warning: ignoring invalid machine names, so these hosts get default names: %s; %s",
-			phrase.JoinNames(l.unusableNames), wire.ErrName)
+			phrase.JoinNamesTruncated(l.unusableNames), wire.ErrName)
 	}
 }
 
@@ -128,9 +128,9 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	o := l.baseOptions
 	o.Host = host
 	o.Labels = maps.Clone(l.baseOptions.Labels)
-	o.SSH.Jump = cmp.Or(o.SSH.Jump, own.Jump)
-	if own.Identities != nil {
-		o.SSH.Identities = own.Identities
+	o.SSH.ProxyJump = cmp.Or(o.SSH.ProxyJump, own.ProxyJump)
+	if own.IdentityFiles != nil {
+		o.SSH.IdentityFiles = own.IdentityFiles
 		o.SSH = o.SSH.WithAbsolutePaths()
 	}
 
@@ -165,10 +165,10 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 
 // routeName tells apart hosts that have the same private address behind different jump hosts.
 func routeName(o install.Options) string {
-	if o.SSH.Jump == "" {
+	if o.SSH.ProxyJump == "" {
 		return o.Host
 	}
-	return o.Host + " via " + o.SSH.Jump
+	return o.Host + " via " + o.SSH.ProxyJump
 }
 
 func (l *hostList) result() ([]install.Options, error) {
@@ -289,8 +289,8 @@ func setHostOption(o *install.Options, word string) error {
 	kind, label, _ := strings.Cut(k, ".")
 	switch {
 	case ok && strings.EqualFold(k, "fingerprint"):
-		o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.Fingerprint{Value: v})
-		return hostkey.CheckFingerprint(v)
+		o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.FingerprintArg{Value: v})
+		return hostkey.CheckFingerprintSyntax(v)
 	case ok && strings.EqualFold(k, "name"):
 		if err := wire.CheckName(v); err != nil {
 			return fmt.Errorf("invalid name %q: %w", v, err)
@@ -341,9 +341,9 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 		return readInventory(ctx, c, o, file)
 	}
 
-	in := c.Input()
+	in := c.InterruptibleStdin()
 	if file != "-" {
-		f, err := textfile.Open(file)
+		f, err := textfile.OpenInterruptible(file)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the hosts file: %w", err)
 		}
@@ -363,7 +363,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	switch {
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
-			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithValue("hosts", "-")))
+			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithFlagValue("hosts", "-")))
 	case isStaticJSON(text):
 		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):

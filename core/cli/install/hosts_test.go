@@ -18,7 +18,7 @@ import (
 const aFingerprint = "SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"
 
 func TestParseHosts(t *testing.T) {
-	base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 0, 4)}}
+	base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 0, 4)}}
 	got, err := parseHosts(strings.NewReader("# ours\n\nbox label.env=test label.rack=7\r\ndana@[::1]:2222  name=six fingerprint="+aFingerprint+"\n"), base)
 	if err != nil || len(got) != 2 {
 		t.Fatalf("parseHosts: got %v, error %v; want 2 entries and no error", got, err)
@@ -26,7 +26,7 @@ func TestParseHosts(t *testing.T) {
 	if got[0].Host != "box" || !maps.Equal(got[0].Labels, map[string]string{"env": "test", "rack": "7"}) || len(got[0].Confirm.Fingerprints) != 0 {
 		t.Errorf("parseHosts: got %+v, want box with two labels and no fingerprint", got[0])
 	}
-	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.Fingerprint{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
+	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.FingerprintArg{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
 		t.Errorf("parseHosts: got %+v, want six with its fingerprint and env=prod", got[1])
 	}
 
@@ -44,7 +44,7 @@ func TestParseHosts(t *testing.T) {
 		"a\n" + strings.Repeat("b", 70_000): "line 2 of the hosts file is longer than",
 	} {
 		got, err := parseHosts(strings.NewReader(text), base)
-		if err == nil || !strings.Contains(err.Error(), words) || fault.Of(err).Exit != fault.Usage {
+		if err == nil || !strings.Contains(err.Error(), words) || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%.20q: parseHosts: got %v, error %v; want an error containing %q and exit fault.Usage", text, got, err, words)
 		}
 	}
@@ -59,13 +59,13 @@ func FuzzHosts(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text string) {
-		base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 1, 8)}}
+		base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 1, 8)}}
 		got, err := parseHosts(strings.NewReader(text), base)
 		if !maps.Equal(base.Labels, map[string]string{"env": "prod"}) {
 			t.Fatalf("the labels of all became %v", base.Labels)
 		}
 		if err != nil {
-			if fault.Of(err).Exit != fault.Usage {
+			if fault.Of(err).ExitStatus != fault.Usage {
 				t.Fatalf("got %v, want exit fault.Usage", err)
 			}
 			return

@@ -34,7 +34,7 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 	}
 
 	for _, h := range hosts {
-		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.FormatPairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
+		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.FormatPairs(h.Labels)+" "+strings.Join(h.SSH.IdentityFiles, " ")), " "))
 	}
 
 	return got.String() + notes.String()
@@ -247,7 +247,7 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 			t.Errorf("%s with -F: %v", args, err)
 		}
 
-		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{Jump: "gate"}); err != nil {
+		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{ProxyJump: "gate"}); err != nil {
 			t.Errorf("%s with -J: %v", args, err)
 		}
 	}

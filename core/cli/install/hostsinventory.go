@@ -263,7 +263,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 	route, err := routeOf(line.String(), typed.ConfigFile != "")
 	err = cmp.Or(unreadable, err)
 	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
-	typesProxy := typed.Jump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
+	typesProxy := typed.ProxyJump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
 	switch {
 	case typesProxy:
 		route.jump = ""
@@ -295,7 +295,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	var skipped, withOptions []string
 
 	dropped := map[string]bool{}
-	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
+	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.CompareNatural) {
 		variables := variablesOf(host, memberships[host], groups, depths)
 		connection, _ := variables.firstValue("ansible_connection")
 		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
@@ -369,9 +369,9 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		words = append(words, "sudo="+strconv.FormatBool(becomes))
 	}
 
-	own := sshconfig.Flags{Jump: route.jump}
+	own := sshconfig.Flags{ProxyJump: route.jump}
 	if identity = cmp.Or(identity, defaults.identity); identity != "" {
-		own.Identities = []string{identity}
+		own.IdentityFiles = []string{identity}
 	}
 
 	list.add("the host "+host, words, own)

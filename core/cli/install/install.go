@@ -101,7 +101,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.quiet, "quiet", "print only warnings and failures; --json and --jsonl still print").Alias("q"),
 			},
 			opts.catchUp.Flags().InHelpSection("releases"), opts.hostsFlags().InHelpSection("many hosts")),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -113,7 +113,7 @@ func (opts *installOptions) hostsFlags() command.Flags {
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel,
+		command.NumberOrPercent(&opts.pace.ParallelFlag, "parallel", fanout.DefaultParallel,
 			"with several hosts, install on `N` hosts at a time, or on N% of them"),
 		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
 		command.Bool(&opts.pace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
@@ -138,7 +138,7 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
-	if c.AlwaysPrintsList() && opts.onDocument == nil {
+	if c.ListsSingleMachine() && opts.onDocument == nil {
 		return opts.installOneAsList(ctx, e, request)
 	}
 
@@ -207,7 +207,7 @@ func (opts *installOptions) check(c *command.Call) error {
 	case opts.quiet && opts.pace.DryRun:
 		return fault.Usagef("cannot use --quiet with --dry-run")
 	case opts.hostsFile == "" && opts.host == "":
-		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.Usage)
+		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.UsageLine)
 	case opts.serviceManager != "" && wire.CheckName(opts.serviceManager) != nil:
 		return fault.Usagef("--service-manager %q: %s", opts.serviceManager, wire.ErrName)
 	case opts.hostsFile != "" && (opts.host != "" || name != "" || len(opts.destination.Fingerprints) > 0):
@@ -224,7 +224,7 @@ func (opts *installOptions) check(c *command.Call) error {
 		return err
 	}
 
-	switch flag := c.FirstGiven(opts.paceFlags()); {
+	switch flag := c.FirstGivenFlag(opts.paceFlags()); {
 	case flag == "":
 		return nil
 	case opts.pace.DryRun:
@@ -236,7 +236,7 @@ func (opts *installOptions) check(c *command.Call) error {
 
 // installOne installs on the host that the argument names. The ten steps are in package install.
 func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c *factory.Call, o install.Options) (err error) {
-	plane, client, err := e.Call.Factory.Connect()
+	plane, client, err := e.Call.Factory.ConnectPlane()
 	loggedIn := err == nil
 	if !loggedIn {
 		plane, client, err = anonymousClient(c, err)
@@ -256,15 +256,15 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 			return err
 		}
 		o.Host = h.Destination
-		o.SSH = h.Flags
-		o.Scope = cmp.Or(o.Scope, h.Scope)
+		o.SSH = h.SSHFlags
+		o.Scope = cmp.Or(o.Scope, h.ServiceScope)
 		o.Sudo = o.Sudo || h.Sudo
 	}
 	moves, err := opts.planSudo(ctx, e, plane, []install.Options{o})
 	if err != nil {
 		return err
 	}
-	o.Name = cmp.Or(o.Name, moves[routeName(o)].Name)
+	o.Name = cmp.Or(o.Name, moves[routeName(o)].MachineName)
 	if loggedIn && o.Name == "" {
 		if o.Name, err = opts.findFormerName(ctx, e, plane, client, o); err != nil {
 			return err

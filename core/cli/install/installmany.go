@@ -24,8 +24,8 @@ import (
 )
 
 // fanoutSpec tells package fanout how to run fleet install --hosts.
-func (opts *installOptions) fanoutSpec() fanout.Spec {
-	return fanout.Spec{Verb: "install", HandlesDryRun: true, ChangesTeam: true, Quiet: opts.quiet}
+func (opts *installOptions) fanoutSpec() fanout.CommandSpec {
+	return fanout.CommandSpec{DryRunVerb: "install", HandlesDryRun: true, QueuesTeamChanges: true, Quiet: opts.quiet}
 }
 
 // hostsRun holds the state of one `fleet install --hosts` run.
@@ -41,12 +41,12 @@ type hostsRun struct {
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
 func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, base install.Options) error {
 	pace := opts.pace
-	base.Confirm.RetryCommand = nil // hints can suggest --fingerprint only for a single host
+	base.Confirm.CommandWithFingerprint = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
 	if err != nil {
 		return err
 	}
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	var list []lookup.Machine
 	for _, one := range hosts {
 		one.CallerRenames = true
-		one.Name = cmp.Or(one.Name, moves[routeName(one)].Name)
+		one.Name = cmp.Or(one.Name, moves[routeName(one)].MachineName)
 		label := one.Host
 		if uses[label] > 1 {
 			label = routeName(one)
@@ -85,7 +85,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		notePlugins(e)
 	}
 
-	return opts.fanoutSpec().EachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
+	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}
@@ -96,11 +96,11 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 // installOneAsList is installOne with the output and the exit codes of installMany.
 func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return opts.fanoutSpec().EachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
+	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
 		opts.onDocument = func(doc *wire.Install) {
-			what.Document = doc
+			what.JSONDocument = doc
 			if doc != nil && doc.Machine != nil {
-				what.Machine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
+				what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
 			}
 		}
 		err = opts.installOne(ctx, e, at.Call, o)
@@ -115,7 +115,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	}
 
 	doc, err := in.Install(ctx, o)
-	what := fanout.Outcome{Document: doc}
+	what := fanout.Outcome{JSONDocument: doc}
 	if err != nil {
 		return what, suggestAdmit(err, doc, o.Name)
 	}
@@ -125,14 +125,14 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.ReplacePlane = o.ReplacePlane && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
-	what.Machine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
+	what.DiscoveredMachine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
 	noteStaleGroups(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Description += "; " + note
 	}
 
 	if f := fault.Of(err); f != nil {
-		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
+		return what, fault.New(f.ExitStatus, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
 	if err := queueConfirmedName(r.plane, m, o, r.catchUp.WithEach); err != nil {
 		return what, err
@@ -169,12 +169,12 @@ func (r hostsRun) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wi
 // linked machines.
 func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
 	if old, moves := r.movesToRoot[routeName(o)]; moves {
-		return fanout.Outcome{Description: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
+		return fanout.Outcome{Description: "would move " + old.MachineName + " from the account " + old.Account + " to root"}, nil
 	}
 
 	for _, l := range r.linksByHost[o.Host] {
 		flags, err := sshconfig.ParseFlags(l.SSHArgs)
-		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
+		flags.IdentityFiles = o.SSH.IdentityFiles // ignore -i: the key does not affect which machine is reached
 		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
 			continue
 		}
@@ -182,8 +182,8 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install
 			continue
 		}
 
-		m, err := r.client.Machine(ctx, l.Machine)
-		if err != nil && fault.Of(err).Exit == fault.NotFound {
+		m, err := r.client.Machine(ctx, l.MachineID)
+		if err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 			continue
 		}
 		if err != nil {

@@ -38,7 +38,7 @@ func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
 		machine = command.Quote(names[0])
 	}
 
-	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.NamesWithCount(names), l.plugins)
+	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.FoldedNamesWithCount(names), l.plugins)
 	notef("add them to this workstation with fleet plugin install, and once the machine has joined, run: fleet update %s --or-order", machine)
 	if l.serviceManager != "" {
 		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.serviceManager)

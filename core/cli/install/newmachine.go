@@ -49,7 +49,7 @@ func (n newMachine) describe() string {
 
 // planNewMachine checks a new machine's name and works out its labels, without changing anything. Without "replace", the
 // name must be free. With it, exactly one machine must have the name.
-func planNewMachine(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newMachine, error) {
+func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name string, labels map[string]string, replace bool) (newMachine, error) {
 	taken := planeops.Namesakes(ctx, plane.Client, nil, "", name)
 	if replace && len(taken) == 0 {
 		taken = findRenamedOld(ctx, plane, name)
@@ -106,10 +106,10 @@ func checkFreeInTeam(p *localstate.Plane, name string) error {
 }
 
 // findRenamedOld returns the machine that an interrupted replacement has renamed, and that still has its labels.
-func findRenamedOld(ctx context.Context, plane keyring.Admitter, name string) (found []planeops.Namesake) {
+func findRenamedOld(ctx context.Context, plane keyring.TouchAdmitter, name string) (found []planeops.Namesake) {
 	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
 	for _, m := range list.Machines {
-		_, retired := m.Labels[naming.ReplacedLabel]
+		_, retired := m.Labels[naming.ReplacedByLabel]
 		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == replacedName(name, m.ID) {
 			found = append(found, planeops.Namesake{Machine: m})
 		}
@@ -120,7 +120,7 @@ func findRenamedOld(ctx context.Context, plane keyring.Admitter, name string) (f
 // isTimingLabel reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
 // those labels, because it may still be running.
 func isTimingLabel(key string) bool {
-	return key == naming.IntervalLabel || key == naming.SilenceLabel
+	return key == naming.CheckInIntervalLabel || key == naming.SilenceLabel
 }
 
 // inheritedLabels returns the labels that a replacement takes over from the old machine, omitting those about the old
@@ -155,7 +155,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 
 	delete(labels, labelSerial)
 	delete(labels, naming.UnconfirmedLabel)
-	delete(labels, naming.ReplacedLabel)
+	delete(labels, naming.ReplacedByLabel)
 	inheritFrozenVersions(labels, old, notef)
 	return labels, nil
 }
@@ -183,14 +183,14 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 //
 // It renames the old machine first, so that a user without permission fails before anything is admitted, and restores
 // the name if "admit" fails. The old machine loses its labels only after the new one has them.
-func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
+func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmitter, admit func() (string, error)) (string, error) {
 	if n.replacedID == "" {
 		return admit()
 	}
 
 	aside := replacedName(n.name, n.replacedID)
 	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.replacedID, aside)
-	if err != nil && fault.Of(err).Exit == fault.NotFound { // someone has deleted it since an interrupted approval
+	if err != nil && fault.Of(err).ExitStatus == fault.NotFound { // someone has deleted it since an interrupted approval
 		return admit()
 	}
 	if err != nil {
@@ -210,7 +210,7 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.Admitter,
 }
 
 // noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
-func (n newMachine) noteLimitedKeys(plane keyring.Admitter) {
+func (n newMachine) noteLimitedKeys(plane keyring.TouchAdmitter) {
 	audienceKey, err := plane.Plane.MachineKeys().AudienceKey(n.replacedID)
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
@@ -234,9 +234,9 @@ func (n newMachine) noteLimitedKeys(plane keyring.Admitter) {
 
 // retireReplaced takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
-func (n newMachine) retireReplaced(ctx context.Context, plane keyring.Admitter) {
-	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: n.name}, Remove: n.movedLabelKeys}
-	changes := []string{naming.ReplacedLabel + "=" + n.name}
+func (n newMachine) retireReplaced(ctx context.Context, plane keyring.TouchAdmitter) {
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, Remove: n.movedLabelKeys}
+	changes := []string{naming.ReplacedByLabel + "=" + n.name}
 	for _, key := range n.movedLabelKeys {
 		changes = append(changes, key+"-")
 	}
@@ -252,7 +252,7 @@ func (n newMachine) retireReplaced(ctx context.Context, plane keyring.Admitter) 
 
 // replacedName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
 func replacedName(name, id string) string {
-	aside := naming.ReplacedPrefix(id) + name
+	aside := naming.ReplacedNamePrefix(id) + name
 	if checkNaming(aside, nil) != nil {
 		return "old-" + id
 	}
@@ -261,7 +261,7 @@ func replacedName(name, id string) string {
 
 // sendListAndReleases queues orders that give new machines the team's current member list, and then their releases. A
 // failure is only a warning.
-func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
+func sendListAndReleases(ctx context.Context, plane keyring.TouchAdmitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
 	if len(machines) == 0 {
 		return
 	}

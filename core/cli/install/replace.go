@@ -114,8 +114,8 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 		}
 
 		notef("deleted the old machine %s and its history", old.ID)
-		if l := r.movesToRoot[routeName(o)]; l.Machine == old.ID {
-			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallArgs()[1:]...).Sentence())
+		if l := r.movesToRoot[routeName(o)]; l.MachineID == old.ID {
+			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallCommand()[1:]...).Sentence())
 		}
 	}
 
@@ -131,7 +131,7 @@ func (r replacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.O
 
 	l := old.Link
 	switch {
-	case r.movesToRoot[routeName(o)].Machine == old.ID:
+	case r.movesToRoot[routeName(o)].MachineID == old.ID:
 		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName

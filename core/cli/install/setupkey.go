@@ -71,8 +71,8 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 
 // offerKeys asks for the key, unless there is only one and the host did not accept another. usualErr says why fleet login
 // would find no key.
-func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualErr error) error {
-	options, err := chooser.All()
+func (s *setup) offerKeys(ctx context.Context, chooser *keyring.FirstKeyChooser, usualErr error) error {
+	options, err := chooser.UsableKeys()
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
 		if accepted != "" && key.Fingerprint == accepted {
 			line += ", which the host accepted"
 		}
-		if !key.Expiry.IsZero() {
+		if !key.CertExpiry.IsZero() {
 			line += ", with an expiring certificate"
 		}
 		s.notef("  %d. %s", i+1, line)
@@ -124,16 +124,16 @@ func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
 }
 
 // explainKeyError adds the command with --key.
-func (s *setup) explainKeyError(err error, chooser *keyring.Chooser, host *sshconfig.Config) error {
+func (s *setup) explainKeyError(err error, chooser *keyring.FirstKeyChooser, host *sshconfig.Config) error {
 	f := fault.Of(fmt.Errorf("%w; nothing was changed", err))
-	if s.keyFile != "" || f.Exit == fault.Interrupted {
+	if s.keyFile != "" || f.ExitStatus == fault.Interrupted {
 		return f
 	}
 
 	advice := "specify a personal, permanent key with --key FILE"
-	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.AcceptedFingerprint() {
+	if options, _ := chooser.UsableKeys(); len(options) > 0 && options[0].Fingerprint == chooser.AcceptedFingerprint() {
 		advice = "if the key that the host accepted is personal and permanent, run: " +
-			s.call.RerunCommand(command.WithValue("key", options[0].FlagValue()))
+			s.call.RerunCommand(command.WithFlagValue("key", options[0].FlagValue()))
 	} else if chooser.AcceptedFingerprint() != "" {
 		advice += "\n" + hostAgentAdvice(host)
 	}
@@ -161,10 +161,10 @@ func (s *setup) showKey() {
 
 // warnOfTemporaryKey warns before a key that may be gone tomorrow becomes the only key that machines accept.
 func (s *setup) warnOfTemporaryKey() {
-	if s.key.Expiry.IsZero() {
+	if s.key.CertExpiry.IsZero() {
 		return
 	}
 
-	s.call.Notef("fleet: warning: the chosen key has a certificate that expires at %s", printable.Time(s.key.Expiry))
+	s.call.Notef("fleet: warning: the chosen key has a certificate that expires at %s", printable.LocalTime(s.key.CertExpiry))
 	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }

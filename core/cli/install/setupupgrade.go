@@ -58,7 +58,7 @@ func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
 		return s.upgradeServer(ctx, e, installed)
 	}
 
-	s.call.Notef("to upgrade it, run: %s", s.call.RerunCommand(command.With("upgrade")))
+	s.call.Notef("to upgrade it, run: %s", s.call.RerunCommand(command.WithFlag("upgrade")))
 	return nil
 }
 

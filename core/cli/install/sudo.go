@@ -32,7 +32,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
 	}
 
-	byServer := map[hostkey.Server][]localstate.Link{}
+	byServer := map[hostkey.ServerID][]localstate.Link{}
 	for _, l := range links {
 		if route, err := l.ResolveChain(ctx, e.Resolver); err == nil {
 			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
@@ -41,7 +41,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 
 	moves := map[string]localstate.Link{}
 	for _, o := range hosts {
-		route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
+		route, err := e.Resolver.ResolveChain(ctx, o.Host, o.SSH)
 		if err != nil {
 			continue // the install reports it
 		}
@@ -54,7 +54,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 			moves[routeName(o)] = *old
 		}
 
-		if host, err := reach.SudoHost(e.Call, route); err == nil && o.Sudo {
+		if host, err := reach.SudoHostOf(e.Call, route); err == nil && o.Sudo {
 			e.SudoHosts = append(e.SudoHosts, host)
 		}
 	}
@@ -63,11 +63,13 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 		return nil, nil
 	}
 
-	e.Call.Factory.Sudo.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
+	e.Call.Factory.SudoPassword.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
 	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
-func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.HostKeyIDs(route)[len(route.Jumps)] }
+func serverOf(route *sshconfig.Chain) hostkey.ServerID {
+	return ssh.HostKeyIDs(route)[len(route.Jumps)]
+}
 
 // findMachineToMove returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.
@@ -79,16 +81,16 @@ func findMachineToMove(o install.Options, user string, links []localstate.Link) 
 		if root < 0 || own >= 0 || user == "root" || o.Scope != "" {
 			return nil, nil
 		}
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs an agent as root (machine %s)", o.Host, links[root].Name).
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs an agent as root (machine %s)", o.Host, links[root].MachineName).
 			WithHint("add --sudo, or use --scope user to install a second machine in your own account")
 	}
 
 	name := o.Name
 	if name == "" && root >= 0 {
-		name = links[root].Name
+		name = links[root].MachineName
 	}
 
-	old := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Name == cmp.Or(name, o.Host) })
+	old := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.MachineName == cmp.Or(name, o.Host) })
 	if old < 0 && name == "" {
 		old = own
 	}
@@ -98,11 +100,11 @@ func findMachineToMove(o install.Options, user string, links []localstate.Link) 
 		return &personal[old], nil
 	case old >= 0:
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
-			"host %s is already installed as machine %s under account %s", o.Host, personal[old].Name, personal[old].Account).
+			"host %s is already installed as machine %s under account %s", o.Host, personal[old].MachineName, personal[old].Account).
 			WithHint("add --replace to move it to root, or choose another name for the root agent")
 	case o.ReplacePlane && root < 0 && len(personal) > 0:
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot determine which machine at %s to move to root", o.Host).
-			WithHint("specify the machine, for example with --name %s, or omit --replace", command.Quote(personal[0].Name))
+			WithHint("specify the machine, for example with --name %s, or omit --replace", command.Quote(personal[0].MachineName))
 	}
 
 	return nil, nil
@@ -146,5 +148,5 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 		c.Notef("This command does not send releases. To see what would run as root: fleet release sync --dry-run")
 	}
 
-	return c.RequireConsent(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
+	return c.ConfirmIfInteractive(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
 }

@@ -14,8 +14,8 @@ import (
 )
 
 func TestWhichMachineMovesToRoot(t *testing.T) {
-	personal := []localstate.Link{{Name: "app", Account: "deploy"}, {Name: "web", Account: "dana"}}
-	root := []localstate.Link{localstate.Link{Name: "server", Account: "root"}.WithSudo()}
+	personal := []localstate.Link{{MachineName: "app", Account: "deploy"}, {MachineName: "web", Account: "dana"}}
+	root := []localstate.Link{localstate.Link{MachineName: "server", Account: "root"}.WithSudo()}
 	move := install.Options{Sudo: true, ReplacePlane: true}
 	for name, c := range map[string]struct {
 		o          install.Options
@@ -34,7 +34,7 @@ func TestWhichMachineMovesToRoot(t *testing.T) {
 		old, err := findMachineToMove(c.o, c.user, c.links)
 		got := fault.CodeOf(err)
 		if old != nil {
-			got = old.Name
+			got = old.MachineName
 		}
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)

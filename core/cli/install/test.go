@@ -37,7 +37,7 @@ HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test does not pin a
 		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.scope)),
-		Run:        factory.Run(installenv.WithEnv(b, opts.run)),
+		Run:        factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -75,10 +75,10 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		}
 	}
 
-	probe := func(ctx context.Context, remote *hostshell.Remote) (map[string][]sdk.Finding, error) {
+	probe := func(ctx context.Context, remote *hostshell.PluginHost) (map[string][]sdk.Finding, error) {
 		return runProbes(ctx, e, remote)
 	}
-	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(opts.scope, h.Scope), probe)
+	doc, err := in.Test(ctx, h.Destination, h.SSHFlags, by, cmp.Or(opts.scope, h.ServiceScope), probe)
 	if c.WantsJSON() {
 		if perr := c.PrintJSON(doc); perr != nil {
 			return perr
@@ -89,8 +89,8 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 }
 
 // runProbes runs the locally installed probe plugins on a remote host.
-func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map[string][]sdk.Finding, error) {
-	names, err := e.Catalog.NamesOfKind(sdk.KindProbe)
+func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.PluginHost) (map[string][]sdk.Finding, error) {
+	names, err := e.Catalog.RunnableNames(sdk.KindProbe)
 	if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,7 @@ type uninstallOptions struct {
 	orOrder        agentmaint.Options
 }
 
-var uninstallSpec = fanout.Spec{Verb: "uninstall", NeedsLink: true, Destructive: true, ChangesTeam: true}
+var uninstallSpec = fanout.CommandSpec{DryRunVerb: "uninstall", NeedsSSHLink: true, Destructive: true, QueuesTeamChanges: true}
 
 func uninstallCommand(b installenv.Build) *command.Command {
 	opts := new(uninstallOptions)
@@ -58,7 +58,7 @@ machine.
 			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
 		}),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -75,7 +75,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 		return err
 	}
 
-	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
+	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGivenFlag(opts.hostFlags()) != ""
 	switch {
 	case isHost && opts.orOrder.FallsBackToOrder:
 		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
@@ -85,7 +85,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 		return opts.uninstallHost(ctx, e, c)
 	}
 
-	sel, err := uninstallSpec.Parse(c.Call)
+	sel, err := uninstallSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ type uninstall struct {
 
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
-	if doc, is := outcome.Document.(*wire.Install); is && err == nil && !one.WantsJSON() {
+	if doc, is := outcome.JSONDocument.(*wire.Install); is && err == nil && !one.WantsJSON() {
 		noteLeftovers(one.Call.Call, doc)
 	}
 	return outcome, err
@@ -137,8 +137,8 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	}
 
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
-	forMachines := slices.DeleteFunc(fanout.Spec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
-	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
+	forMachines := slices.DeleteFunc(fanout.CommandSpec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
+	if len(c.Args) != 1 || c.FirstGivenFlag(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef(
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
@@ -153,7 +153,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 		return err
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err == nil {
 		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
@@ -168,7 +168,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	in.AcceptLostWork = opts.acceptLostWork
 	in.RemoveKeys = opts.removeKeys
 	progress := installenv.ShowProgress(c.Call, in)
-	o.IgnoreMissing = fanout.IgnoresMissing(c.Call)
+	o.IgnoreMissing = fanout.HasIgnoreMissingFlag(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
 		in.AskHostKey = progress.AskHostKey(c.Call)
 	}

@@ -55,7 +55,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
 			o.Progress.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.DisplayName(), fault.Of(err).Msg)
 			f := fault.Of(err)
-			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.DisplayName()).WithHint("fleet delete %s", m.ID)
+			failure = fault.New(f.ExitStatus, f.Code, "the credential of %s is still valid", m.DisplayName()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
 
@@ -66,7 +66,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Ta
 	}
 
 	if len(left) > 0 {
-		o.Progress.Notef("not deleted at the plane: %s", phrase.JoinNames(left))
+		o.Progress.Notef("not deleted at the plane: %s", phrase.JoinNamesTruncated(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "some agents have not confirmed the uninstall").
 			WithHint("run fleet delete once you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}

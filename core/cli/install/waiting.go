@@ -50,9 +50,9 @@ type waitingCopies struct {
 	countBySerial map[string]int    // the number of copies, by serialKey
 }
 
-func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
+func findCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies, error) {
 	c, p := plane.Call, plane.Plane
-	images, err := team.Images(ctx, factory.TeamSession(factory.CallOf(c), p, ""))
+	images, err := team.Images(ctx, factory.TeamDeps(factory.CallOf(c), p, ""))
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -82,7 +82,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	w.attachInterrupted(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
-		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.Count(unknown, "request", "requests"), advice)
+		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.CountWithNoun(unknown, "request", "requests"), advice)
 	}
 
 	return w, nil
@@ -94,7 +94,7 @@ func decryptRequests(images []team.Image, entries []localstate.TeamEntry, reques
 	w.nameBySerial = map[string]string{}
 	for _, e := range entries {
 		serial := e.Labels[labelSerial]
-		hasSuccessor := e.Labels[naming.ReplacedLabel] != "" && w.nameBySerial[serial] != ""
+		hasSuccessor := e.Labels[naming.ReplacedByLabel] != "" && w.nameBySerial[serial] != ""
 		if serial != "" && !hasSuccessor {
 			w.nameBySerial[serialKey(serial)] = cmp.Or(e.Name, e.ID)
 			w.nameBySerial[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
@@ -135,7 +135,7 @@ func decryptRequests(images []team.Image, entries []localstate.TeamEntry, reques
 	}
 
 	slices.SortFunc(w.copies, func(a, b imageCopy) int {
-		return cmp.Or(nameset.Compare(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
+		return cmp.Or(nameset.CompareNatural(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
 	})
 	return w, unknown
 }
@@ -176,7 +176,7 @@ func (w waitingCopies) show(c *command.Call) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c, doc, doc.Waiting)
+		return command.PrintJSONList(c, doc, doc.Waiting)
 	}
 
 	if len(w.copies) == 0 {

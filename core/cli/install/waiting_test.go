@@ -10,7 +10,7 @@ import (
 func TestSerialNumberBelongsToMachineThatHasReplacedAnother(t *testing.T) {
 	var old, current localstate.TeamEntry
 	old.Name = "old-kiosk"
-	old.Labels = map[string]string{labelSerial: "SN-1", naming.ReplacedLabel: "kiosk"}
+	old.Labels = map[string]string{labelSerial: "SN-1", naming.ReplacedByLabel: "kiosk"}
 	current.Name = "kiosk"
 	current.Labels = map[string]string{labelSerial: "SN-1"}
 	for _, entries := range [][]localstate.TeamEntry{{old, current}, {current, old}} {

@@ -25,7 +25,7 @@ import (
 // batches.
 const maxSingleDeletes = 100
 
-var deleteSpec = fanout.Spec{Verb: "delete", Destructive: true, ChangesTeam: true}
+var deleteSpec = fanout.CommandSpec{DryRunVerb: "delete", Destructive: true, QueuesTeamChanges: true}
 
 func deleteCommand() *command.Command {
 	return &command.Command{
@@ -45,22 +45,22 @@ MACHINE must be an exact ID or name. --all and selectors require --yes. fleet de
 than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
 		Flags:   command.JSONFlags(true).With(deleteSpec.Flags()...),
 		MaxArgs: -1,
-		Run:     factory.Run(runDelete),
+		Run:     factory.AdaptRun(runDelete),
 	}
 }
 
 func runDelete(ctx context.Context, c *factory.Call) error {
-	selection, err := deleteSpec.Parse(c.Call)
+	selection, err := deleteSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
 	d := &deletion{plane: plane, client: client, dryRun: selection.DryRun, remove: client.Delete}
-	machines, err := selection.Machines(ctx, c, d.find)
+	machines, err := selection.ResolveMachines(ctx, c, d.find)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 
 	var rows map[string]wire.Machine
-	asks := c.Interactive() && !selection.Confirmed
+	asks := c.Interactive() && !selection.HasYesFlag
 	if (asks || !c.WantsJSON()) && !selection.DryRun {
 		rows, _ = client.Resolve(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
@@ -90,9 +90,9 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	replaced := map[string]bool{}
 	for _, m := range machines {
 		entry, _ := plane.TeamEntries().Get(m.ID) // a restored plane can lack the label
-		replaced[m.ID] = rows[m.ID].Labels[naming.ReplacedLabel] != "" || entry.Labels[naming.ReplacedLabel] != ""
+		replaced[m.ID] = rows[m.ID].Labels[naming.ReplacedByLabel] != "" || entry.Labels[naming.ReplacedByLabel] != ""
 	}
-	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
+	deleteErr := selection.RunEach(ctx, c, machines, d.deleteOne, nil)
 
 	deleted := slices.DeleteFunc(machines, d.stillExists)
 	unlinkErr := unlinkDeleted(ctx, plane, deleted)
@@ -148,7 +148,7 @@ func confirmUnlinkedDeletes(ctx context.Context, c *command.Call, machines []loo
 		return nil
 	}
 
-	c.Notef("online, but with no SSH link on this workstation: %s", phrase.JoinNames(names))
+	c.Notef("online, but with no SSH link on this workstation: %s", phrase.JoinNamesTruncated(names))
 	c.Notef("a deleted machine accepts no orders, so rejoining it may require a site visit")
 	c.Notef("its events are deleted too, but your files and secrets remain on its disk")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
@@ -256,7 +256,7 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 // uninstallInstructions returns instructions for removing the agent from a deleted machine.
 func uninstallInstructions(links map[string]localstate.Link, id string, agent wire.MachineAgent) string {
 	if link, ok := links[id]; ok {
-		return "run: " + command.Quote(link.UninstallArgs()...)
+		return "run: " + command.Quote(link.UninstallCommand()...)
 	}
 
 	const (
@@ -278,20 +278,20 @@ func uninstallInstructions(links map[string]localstate.Link, id string, agent wi
 // successorOf returns the only remaining link with the name of a deleted machine.
 func successorOf(p *localstate.Plane, deleted lookup.Machine) (next localstate.Link, found bool) {
 	next, found, _ = p.Links().Find(deleted.Name, true)
-	return next, found && deleted.Name != "" && next.Machine != deleted.ID
+	return next, found && deleted.Name != "" && next.MachineID != deleted.ID
 }
 
 // assignFreedName names a machine that has no name in the team, because a deleted machine had that name. The name is confirmed
 // if the deleted machine had it confirmed, at the same SSH destination.
 func assignFreedName(p *localstate.Plane, deleted, next localstate.Link) error {
-	entry, err := p.TeamEntries().Get(next.Machine)
+	entry, err := p.TeamEntries().Get(next.MachineID)
 	if err != nil || entry.ID == "" || entry.Name != "" {
 		return err
 	}
-	old, _ := p.TeamEntries().Get(deleted.Machine) // the entries have just been read
+	old, _ := p.TeamEntries().Get(deleted.MachineID) // the entries have just been read
 	isReinstall := deleted.Host == next.Host && slices.Equal(deleted.SSHArgs, next.SSHArgs)
-	if isReinstall && old.Name == next.Name && !old.HasSelfChosenName() {
-		return p.Changes().QueueName(next.Machine, next.Name)
+	if isReinstall && old.Name == next.MachineName && !old.HasSelfChosenName() {
+		return p.Changes().QueueName(next.MachineID, next.MachineName)
 	}
-	return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.Machine})
+	return p.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: next.MachineID})
 }

@@ -15,7 +15,7 @@ import (
 func TestDeleteRemovesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for _, id := range []string{clitest.IDWeb, inprocess.IDGone} {
-		if err := p.State().Links().Save(t.Context(), localstate.Link{Machine: id, Name: "x" + id[:3], Host: "h"}); err != nil {
+		if err := p.State().Links().Save(t.Context(), localstate.Link{MachineID: id, MachineName: "x" + id[:3], Host: "h"}); err != nil {
 			t.Fatal(err)
 		}
 	}

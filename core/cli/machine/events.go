@@ -50,7 +50,7 @@ durations.`,
 			command.Choice(&opts.output, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
 	}
 }
 
@@ -66,7 +66,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 
-	if err := fanout.CheckSelector(ctx, c.Call, client, filter, len(ids)); err != nil {
+	if err := fanout.CheckSelectorTypos(ctx, c.Call, client, filter, len(ids)); err != nil {
 		return err
 	}
 
@@ -115,7 +115,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	if len(doc.Events) == 0 {
-		c.Notef("no events for %s", phrase.Count(len(ids), "machine", "machines"))
+		c.Notef("no events for %s", phrase.CountWithNoun(len(ids), "machine", "machines"))
 		return nil
 	}
 
@@ -144,7 +144,7 @@ func (opts eventsOptions) period(now time.Time) (since, until time.Time, err err
 
 // addReplacedMachines adds the devices that had these names before. They have lost their labels, so no selector finds them.
 func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []string, names map[string]bool, except string) ([]string, error) {
-	selector := naming.ReplacedLabel
+	selector := naming.ReplacedByLabel
 	// The plane tests only a label with a value, so any other selector downloads all machines.
 	if all := slices.Collect(maps.Keys(names)); len(all) == 1 && wire.CheckName(all[0]) == nil {
 		selector += "=" + all[0]
@@ -152,7 +152,7 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 
 	replaced := filteredMachines{client, wire.MachineFilter{Selector: selector, Except: except}}
 	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
-		if names[m.Labels[naming.ReplacedLabel]] && !slices.Contains(ids, m.ID) {
+		if names[m.Labels[naming.ReplacedByLabel]] && !slices.Contains(ids, m.ID) {
 			ids = append(ids, strings.Clone(m.ID))
 		}
 		return nil
@@ -169,7 +169,7 @@ func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	unnoted := maps.Clone(doc.DroppedUntil)
 	for _, e := range doc.Events {
 		if until, dropped := unnoted[e.Machine]; dropped {
-			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineName(e.Name, e.Machine), until.Display())
+			c.Notef("%s has too many events, so some before %s are missing", phrase.MachineNameOrID(e.Name, e.Machine), until.Display())
 			delete(unnoted, e.Machine)
 		}
 	}

@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-var labelSpec = fanout.Spec{Verb: "label", IsTrailingArg: isLabelChange, ChangesTeam: true, IgnoresClosedOutput: true}
+var labelSpec = fanout.CommandSpec{DryRunVerb: "label", IsTrailingArg: isLabelChange, QueuesTeamChanges: true, IgnoresClosedOutput: true}
 
 func isLabelChange(arg string) bool {
 	return strings.Contains(arg, "=") || (arg != "-" && strings.HasSuffix(arg, "-"))
@@ -40,12 +40,12 @@ func labelCommand(via reach.Reach) *command.Command {
 			" --dry-run shows which versions would change as a result of the labels.\n\n" + ownLabelsHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
 	}
 }
 
 func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *releasecmd.CatchUp) error {
-	selection, err := labelSpec.Parse(c.Call)
+	selection, err := labelSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
@@ -80,19 +80,19 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		}
 		catchUp.QueueOrders(ctx, c, via)
 		selection.Spec.HandlesDryRun = true
-		return selection.Each(ctx, c, machines, l.previewOne, nil)
+		return selection.RunEach(ctx, c, machines, l.previewOne, nil)
 	}
 	defer catchUp.QueueOrders(ctx, c, via)
 
-	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.unsignedLabels, !selection.Confirmed)
+	labelErr := selection.RunEach(ctx, c, machines, l.labelOne, nil)
+	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.unsignedLabels, !selection.HasYesFlag)
 	return cmp.Or(labelErr, offerErr)
 }
 
 // checkMayLabel lets a dry run fail where the plane would refuse the real one.
 func checkMayLabel(c *factory.Call, plane *localstate.Plane) error {
 	switch {
-	case c.Factory.Identity.HasToken():
+	case c.Factory.Identity.HasAutomationToken():
 		return fault.New(fault.Refused, wire.CodeForbidden, "a token cannot change labels")
 	case plane.Login().HasLimitedKey():
 		return fault.New(fault.Refused, wire.CodeForbidden, "your key is limited, and cannot change labels")
@@ -191,9 +191,9 @@ func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), cmp.Or(phrase.FormatPairs(m.Labels), "no labels"))
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineNameOrID(m.Name, m.ID), cmp.Or(phrase.FormatPairs(m.Labels), "no labels"))
 		return err
 	}
 
-	return fanout.Outcome{Document: m, Description: "labelled", PrintText: show}, nil
+	return fanout.Outcome{JSONDocument: m, Description: "labelled", PrintText: show}, nil
 }

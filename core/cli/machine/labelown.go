@@ -58,12 +58,12 @@ func (l *labelRun) noteOpenOrders(ctx context.Context, c *command.Call, machines
 		case !labelled[o.Machine], o.Relay:
 		case o.State != wire.OrderWaiting:
 			if isRelease || restricts {
-				claimed = append(claimed, phrase.OrderName(o))
+				claimed = append(claimed, phrase.QualifiedOrderID(o))
 			}
 		case skipsSync && releasestate.IsHeldAsOutdated(o):
-			held = append(held, phrase.OrderName(o))
+			held = append(held, phrase.QualifiedOrderID(o))
 		case restricts && (!isRelease || skipsSync):
-			unaffected = append(unaffected, phrase.OrderName(o))
+			unaffected = append(unaffected, phrase.QualifiedOrderID(o))
 		}
 
 		return nil
@@ -83,12 +83,12 @@ func (l *labelRun) noteOpenOrders(ctx context.Context, c *command.Call, machines
 
 	if len(claimed) > 0 {
 		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s",
-			phrase.JoinNames(slices.Compact(slices.Sorted(slices.Values(claimed)))))
+			phrase.JoinNamesTruncated(slices.Compact(slices.Sorted(slices.Values(claimed)))))
 	}
 	if len(held) > 0 {
-		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.JoinNames(held))
+		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.JoinNamesTruncated(held))
 	}
 	if len(unaffected) > 0 {
-		c.Notef("fleet: the label does not affect these waiting orders: %s; use fleet order cancel to cancel one", phrase.JoinNames(unaffected))
+		c.Notef("fleet: the label does not affect these waiting orders: %s; use fleet order cancel to cancel one", phrase.JoinNamesTruncated(unaffected))
 	}
 }

@@ -57,20 +57,20 @@ machines share a name, the table adds your link's account and the start of each 
 can use as MACHINE.`,
 		Flags: command.ListFlags().With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
-			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
-			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
+			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").TrackSet(&opts.outputSet),
+			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").TrackSet(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
 			command.Bool(&opts.showLabels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
 		),
 		MaxArgs: -1,
-		Mux: command.Mux{
+		MuxPolicy: command.MuxPolicy{
 			CommitPoint: command.CommitOnOutput,
 			Accepts: func(c *command.Call) bool {
 				return !opts.watch && !opts.ansible() && !opts.csv() && !slices.Contains(c.Args, "-")
 			},
 		},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, opts) }),
 	}
 }
 
@@ -139,7 +139,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	if err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -150,12 +150,12 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		}
 	}
 
-	if err := fanout.RequireKnownKeys(ctx, c.Call, client, filter); err != nil {
+	if err := fanout.RequireKnownKeysIfStrict(ctx, c.Call, client, filter); err != nil {
 		return err
 	}
 
-	if opts.ansible() && c.Factory.MustCheckNames(plane) { // an inventory uses the signed names
-		c.Factory.CheckNames(plane, nil)
+	if opts.ansible() && c.Factory.NeedsNameSync(plane) { // an inventory uses the signed names
+		c.Factory.SyncNames(plane, nil)
 		if plane, err = c.Factory.Plane(); err != nil {
 			return err
 		}
@@ -173,8 +173,8 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		return watchMachines(ctx, c.Call, layout, source.all)
 	}
 
-	names := fanout.NewNameCheck(plane)
-	defer names.Report(ctx, c.Call)
+	names := fanout.NewNameDisputeCheck(plane)
+	defer names.SaveAndPrintDisputes(ctx, c.Call)
 
 	listed := &checkedMachines{machineSource: source, names: names}
 	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
@@ -211,7 +211,7 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 	}
 
 	f.Names = strings.Join(words.Patterns, " ")
-	err := words.ReadInput(c)
+	err := words.AddFromStdin(c)
 	return f, words, err
 }
 
@@ -263,5 +263,5 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 // have already fetched the current token.
 func noteGateRefusals(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
-		phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Display())
+		phrase.CountWithNoun(int(g.Requests), "request was", "requests were"), g.Since.Display())
 }

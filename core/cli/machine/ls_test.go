@@ -78,7 +78,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 		c.JSONLines = true
 
 		err := watchMachines(ctx, c, listLayout{}, fetch)
-		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
+		if fault.Of(err).ExitStatus != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
 			t.Errorf("watchMachines: got error %v, %q; want an interruption after a retry notice", err, errOut.String())
 		}
 		clitest.Golden(t, "watch-jsonl", out.String())

@@ -64,18 +64,18 @@ func applyTeamEntries(c *command.Call, p *localstate.Plane, machines []wire.Mach
 		switch signed := entry.LabelsForPlane(); {
 		case maps.Equal(signed, m.Labels):
 		case len(signed) == 0:
-			unsigned = append(unsigned, phrase.MachineName(m.Name, m.ID))
+			unsigned = append(unsigned, phrase.MachineNameOrID(m.Name, m.ID))
 		default:
-			disputed = append(disputed, phrase.MachineName(m.Name, m.ID))
+			disputed = append(disputed, phrase.MachineNameOrID(m.Name, m.ID))
 			m.Labels = signed
 		}
 	}
 
 	if len(disputed) > 0 {
-		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.JoinNames(disputed))
+		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.JoinNamesTruncated(disputed))
 	}
 	if len(unsigned) > 0 {
-		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.JoinNames(unsigned))
+		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.JoinNamesTruncated(unsigned))
 	}
 
 	return nil

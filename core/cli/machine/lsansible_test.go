@@ -69,7 +69,7 @@ func TestInventoryUsesSignedNamesAndLabels(t *testing.T) { // R48
 		"[ring_beta]\ndb":    {ID: id, Name: "db"},
 		"[ring_stable]\ndb":  {ID: id, Name: "db", Labels: stable},
 		"[ring_beta]\nweb":   {ID: id, Name: "web"},
-		"[ring_beta]\n" + id: {ID: id, Name: "db", Labels: map[string]string{naming.UnconfirmedLabel: naming.SelfChosenName}},
+		"[ring_beta]\n" + id: {ID: id, Name: "db", Labels: map[string]string{naming.UnconfirmedLabel: naming.UnconfirmedNameValue}},
 	} {
 		var out strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard)}

@@ -22,10 +22,10 @@ type column struct {
 
 // plainColumns holds every column except label.KEY, fact.KEY and release.NAME.
 var plainColumns = map[string]func(*wire.Machine) string{
-	"name":      func(m *wire.Machine) string { return phrase.MachineName(m.Name, m.ID) },
+	"name":      func(m *wire.Machine) string { return phrase.MachineNameOrID(m.Name, m.ID) },
 	"id":        func(m *wire.Machine) string { return m.ID },
 	"presence":  func(m *wire.Machine) string { return m.Presence },
-	"age":       func(m *wire.Machine) string { return phrase.Age(m.LastCheckAgeS) },
+	"age":       func(m *wire.Machine) string { return phrase.AgeFromSeconds(m.LastCheckAgeS) },
 	"lifecycle": func(m *wire.Machine) string { return m.Lifecycle.State },
 	"readiness": func(m *wire.Machine) string { return m.Readiness.State },
 	"owner":     func(m *wire.Machine) string { return m.Owner },

@@ -54,7 +54,7 @@ func linksByMachine(c *factory.Call) (map[string]localstate.Link, error) {
 	links, err := p.Links().All()
 	by := make(map[string]localstate.Link, len(links))
 	for _, l := range links {
-		by[l.Machine] = l
+		by[l.MachineID] = l
 	}
 	return by, err
 }
@@ -75,7 +75,9 @@ func (l listLayout) sort(machines []wire.Machine) {
 }
 
 func sortByName(machines []wire.Machine) {
-	slices.SortFunc(machines, func(a, b wire.Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(machines, func(a, b wire.Machine) int {
+		return cmp.Or(nameset.CompareNatural(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
 }
 
 // sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
@@ -142,9 +144,9 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 	g := &termtable.Grid{Header: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, TruncatableColumns: []int{0, 4, 5}}
 	for _, m := range machines {
 		g.Add(
-			termtable.Cell{Text: phrase.MachineName(m.Name, m.ID)},
+			termtable.Cell{Text: phrase.MachineNameOrID(m.Name, m.ID)},
 			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)},
-			termtable.Cell{Text: phrase.Age(m.LastCheckAgeS)},
+			termtable.Cell{Text: phrase.AgeFromSeconds(m.LastCheckAgeS)},
 			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
 			readinessCell(m),
 			termtable.Cell{Text: m.Owner},

@@ -52,7 +52,7 @@ type namedMachines struct {
 }
 
 func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
-	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Prefixes) == 0 {
+	if exact := slices.Concat(n.words.ExactNames, n.words.Patterns); len(exact) > 0 || len(n.words.NamesOrPrefixes) == 0 {
 		if list, err = n.fetchExact(ctx, exact); err != nil {
 			return list, err
 		}
@@ -60,7 +60,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 
 	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
 	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
-	names := n.words.Prefixes
+	names := n.words.NamesOrPrefixes
 	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
 	for i, name := range names {
 		if m, ok := unique[name]; ok && i > 0 && isAcceptableMatch(ctx, name, m) {
@@ -81,7 +81,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 				name, len(found.Machines)+found.MoreMatches, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")
 		}
-		if err != nil && (!n.toleratesMissing || fault.Of(err).Exit != fault.NotFound) {
+		if err != nil && (!n.toleratesMissing || fault.Of(err).ExitStatus != fault.NotFound) {
 			return list, err
 		}
 
@@ -120,14 +120,14 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 // checkedMachines shows each page of a source to a NameCheck.
 type checkedMachines struct {
 	machineSource
-	names *fanout.NameCheck
+	names *fanout.NameDisputeCheck
 	count int
 }
 
 func (s *checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
 	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
 		for i := range page.Machines {
-			s.names.Observe(&page.Machines[i])
+			s.names.CompareWithLinks(&page.Machines[i])
 		}
 		s.count += len(page.Machines)
 		return f(page, more)

@@ -79,7 +79,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, m))
 	}
 
-	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
+	fields := []string{phrase.MachineNameOrID(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
 		fields = append(fields, layout.wideColumns(m)...)
 	}
@@ -95,6 +95,6 @@ func printRemoved(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
 		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}
-	_, err := c.Stdout.Printf("%s  is no longer in the list\n", phrase.MachineName(m.Name, m.ID))
+	_, err := c.Stdout.Printf("%s  is no longer in the list\n", phrase.MachineNameOrID(m.Name, m.ID))
 	return err
 }

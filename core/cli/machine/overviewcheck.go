@@ -35,7 +35,7 @@ func runCheck(ctx context.Context, c *factory.Call) error {
 	result, err := checkFleet(ctx, c)
 	if err != nil {
 		result = checkResult{status: checkUnknown, summary: err.Error()}
-		if fault.Of(err).Exit == fault.Unreachable {
+		if fault.Of(err).ExitStatus == fault.Unreachable {
 			result.status = checkCritical
 		}
 	}
@@ -48,7 +48,7 @@ func runCheck(ctx context.Context, c *factory.Call) error {
 		return nil
 	}
 
-	return &command.Exit{Status: result.status}
+	return &command.SilentExit{Status: result.status}
 }
 
 func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
@@ -56,7 +56,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 		return checkResult{}, errors.New("--check prints text, so it does not work with --json")
 	}
 
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return checkResult{}, err
 	}
@@ -72,7 +72,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 		return worstResult(items), nil
 	case s.depotUsageMissing:
 		return checkResult{}, errors.New("the depot has not said how full it is")
-	case s.LacksTeam && c.Strict && c.Factory.Identity.HasToken():
+	case s.LacksTeam && c.Strict && c.Factory.Identity.HasAutomationToken():
 		return checkResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
 	case s.LacksTeam:
 		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")

@@ -41,7 +41,7 @@ type overviewReader struct {
 	depotUsageMissing bool // the built-in depot has not said how full it is
 }
 
-func (s *overviewReader) teamSession() team.Deps { return factory.TeamSession(s.call, s.plane, "") }
+func (s *overviewReader) teamSession() team.Deps { return factory.TeamDeps(s.call, s.plane, "") }
 
 // gather gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
@@ -138,7 +138,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		StaleAccess:     staleAccess,
 		Dir:             v.Dir,
 		InGit:           !s.plane.Membership().SyncsThroughDepot() && teamdir.IsInCheckout(v.Dir),
-		SyncErr:         s.call.Factory.ExchangeError(),
+		SyncErr:         s.call.Factory.LastTeamSyncError(),
 		UnsignedChanges: len(unsaved),
 		FilesNotInDepot: team.CountPendingUploads(dirs, v),
 		Ignored:         v.Problems,
@@ -227,7 +227,7 @@ func (s *overviewReader) readDepot(ctx context.Context) {
 	defer cancel()
 	location, _ := s.call.Factory.DepotLocation() // a command that needs the depot reports bad settings
 	s.HasDepot = location != nil
-	relays, _ := s.call.Factory.RelayDepot()
+	relays, _ := s.call.Factory.RelayDepotLocation()
 	s.CanRelay = relays != nil
 	s.DepotUsage = s.call.Factory.DepotUsage(ctx)
 	s.depotUsageMissing = s.HasDepot && location.Bucket == "" && s.DepotUsage == nil
@@ -235,7 +235,7 @@ func (s *overviewReader) readDepot(ctx context.Context) {
 
 func (s *overviewReader) readReleases(ctx context.Context) {
 	timeout := optionalPartTimeout
-	if s.plane.Team().Mode().InDepot() && s.call.Factory.ExchangeError() == nil { // the depot has just answered
+	if s.plane.Team().Mode().InDepot() && s.call.Factory.LastTeamSyncError() == nil { // the depot has just answered
 		timeout = releasesTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -251,7 +251,7 @@ func (s *overviewReader) readImages(ctx context.Context) {
 	s.WaitingCopies = team.CountImageRequests(ctx, s.teamSession(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
 		files, err := staleimages.Find(ctx, s.teamSession(), s.client)
-		if err != nil && (ctx.Err() != nil || fault.Of(err).Exit == fault.Unreachable) { // not everybody may read them
+		if err != nil && (ctx.Err() != nil || fault.Of(err).ExitStatus == fault.Unreachable) { // not everybody may read them
 			s.recordUnreadPart("which images and admissions are outdated")
 		}
 		s.OutdatedImages = files.Outdated()

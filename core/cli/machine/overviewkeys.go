@@ -23,7 +23,7 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 		for _, id := range s.Team.KeyUnrecorded {
 			names = append(names, s.Team.NamesByID[id])
 		}
-		s.call.Notef("So that %s can return after a restore, run: fleet team save", phrase.JoinNames(names))
+		s.call.Notef("So that %s can return after a restore, run: fleet team save", phrase.JoinNamesTruncated(names))
 		return
 	}
 

@@ -31,7 +31,7 @@ func renameCommand(via reach.Reach) *command.Command {
 		MinArgs:    2,
 		MaxArgs:    2,
 		Positional: []*string{&opts.machine, &opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, via, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, via, opts) }),
 	}
 }
 
@@ -49,12 +49,12 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 	if err := opts.check(); err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	m, err := fanout.FindUndisputed(ctx, c, client, opts.machine)
+	m, err := fanout.FindUndisputedMachine(ctx, c, client, opts.machine)
 	if err != nil {
 		return err
 	}

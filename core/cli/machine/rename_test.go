@@ -10,11 +10,11 @@ import (
 
 func TestRenameChangesLink(t *testing.T) {
 	p := inprocess.NewPlane(t)
-	p.State().Links().Save(t.Context(), localstate.Link{Machine: clitest.IDWeb, Name: "web-1", Host: "h"})
+	p.State().Links().Save(t.Context(), localstate.Link{MachineID: clitest.IDWeb, MachineName: "web-1", Host: "h"})
 	if _, errOut, exit := p.Run("rename", "web-1", "web-9"); exit != 0 {
 		t.Fatalf("rename web-1 web-9: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
-	if links, _ := p.State().Links().All(); len(links) != 1 || links[0].Name != "web-9" {
+	if links, _ := p.State().Links().All(); len(links) != 1 || links[0].MachineName != "web-9" {
 		t.Errorf(`All: got %v, want 1 entry and links[0].Name = "web-9"`, links)
 	}
 }

@@ -20,7 +20,7 @@ type transferOptions struct {
 	keepOrders bool
 }
 
-var transferSpec = fanout.Spec{Verb: "transfer"}
+var transferSpec = fanout.CommandSpec{DryRunVerb: "transfer"}
 
 func transferCommand() *command.Command {
 	var opts transferOptions
@@ -37,14 +37,14 @@ can transfer any machine. The plane cancels the machine's waiting orders, unless
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the machines' waiting orders"),
 		).With(transferSpec.Flags()...),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runTransfer(ctx, c, opts) }),
 	}
 }
 
 func (o transferOptions) check(c *command.Call) error {
 	switch {
 	case o.to == "":
-		return fault.Usagef("--to is missing").WithHint("usage: %s", c.Usage)
+		return fault.Usagef("--to is missing").WithHint("usage: %s", c.UsageLine)
 	case wire.CheckName(o.to) != nil:
 		return fault.Usagef("--to %q: %s", phrase.Sanitize(o.to), wire.ErrName)
 	}
@@ -52,24 +52,24 @@ func (o transferOptions) check(c *command.Call) error {
 }
 
 func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) error {
-	selection, err := transferSpec.Parse(c.Call)
+	selection, err := transferSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
 	links := planeops.KnownLinks(plane)
-	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+	return selection.RunEach(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return transferOne(ctx, client, links, one, opts)
 	}, nil)
 }
@@ -89,7 +89,7 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + phrase.Sanitize(m.Owner)
-	return fanout.Outcome{Document: m, Description: result, PrintText: termtable.ShowResult(one.ID, one.Name, result)}, nil
+	return fanout.Outcome{JSONDocument: m, Description: result, PrintText: termtable.ShowResult(one.ID, one.Name, result)}, nil
 }
 
 // alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

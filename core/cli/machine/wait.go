@@ -22,7 +22,7 @@ type waitOptions struct {
 	timeout time.Duration
 }
 
-var waitSpec = fanout.Spec{Verb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true}
+var waitSpec = fanout.CommandSpec{DryRunVerb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true}
 
 func waitCommand() *command.Command {
 	var opts waitOptions
@@ -40,7 +40,7 @@ that machine. After a restart or an update, only the new agent's probe results c
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
 		).With(waitSpec.Flags()...),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runWait(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runWait(ctx, c, opts) }),
 	}
 }
 
@@ -65,16 +65,16 @@ func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	selection, err := waitSpec.Parse(c.Call)
+	selection, err := waitSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 		fetch:      planeops.NewFetcher(client, selection, machines),
 		probeSlots: make(chan struct{}, maxProbeRequests),
 	}
-	return selection.Each(ctx, c, machines, w.waitForOne, nil)
+	return selection.RunEach(ctx, c, machines, w.waitForOne, nil)
 }
 
 // maxProbeRequests limits the number of concurrent probe requests from fleet wait.
@@ -119,10 +119,10 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	m.Schema = wire.SchemaMachine
 	states := fmt.Sprintf("%s  %s  %s", m.Presence, m.Lifecycle.State, m.Readiness.State)
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), states)
+		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineNameOrID(m.Name, m.ID), states)
 		return err
 	}
-	return fanout.Outcome{Document: m, Description: states, PrintText: show}, nil
+	return fanout.Outcome{JSONDocument: m, Description: states, PrintText: show}, nil
 }
 
 // probeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the
@@ -139,5 +139,5 @@ func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
 	}
 	_, err := w.client.QueueRequest(ctx, m.ID, wire.RequestProbe)
 	<-w.probeSlots
-	return !reach.IsUnreachable(err)
+	return !reach.IsAgentUnreachable(err)
 }

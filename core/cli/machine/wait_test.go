@@ -34,7 +34,7 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 
 		start = time.Now()
 		_, err = planeops.PollUntil(t.Context(), m, statePredicates["stopped"], "stopped", 30*time.Second, fetch)
-		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Errorf("Until: got error %v, %v; want a timeout after 30s", err, time.Since(start))
 		}
 
@@ -43,14 +43,14 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
 
-		if _, err = planeops.PollUntil(ctx, m, statePredicates["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
+		if _, err = planeops.PollUntil(ctx, m, statePredicates["stopped"], "stopped", time.Hour, fetch); fault.Of(err).ExitStatus == fault.NotYet {
 			t.Errorf("Until: got %v, want exit other than fault.NotYet", err)
 		}
 
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
-		if _, err = planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
+		if _, err = planeops.PollUntil(t.Context(), m, statePredicates["present"], "present", time.Hour, gone); fault.Of(err).ExitStatus != fault.NotFound {
 			t.Errorf("Until: got %v, want exit fault.NotFound", err)
 		}
 	})

@@ -36,37 +36,37 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	switch f := fault.Of(err); {
 	case errors.Is(err, context.Canceled):
 		return
-	case f != nil && f.Exit == fault.HostKey:
+	case f != nil && f.ExitStatus == fault.HostKey:
 		attempt.Result = "host_key_changed"
 	case f != nil:
 		attempt.Result = "unreachable"
 	}
 
-	p, err := l.env.cachedPlane(h.Plane)
+	p, err := l.env.cachedPlane(h.PlaneURL)
 	if err != nil {
 		return
 	}
 
-	link, linked, _ := p.Links().Get(h.Machine)
+	link, linked, _ := p.Links().Get(h.MachineID)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	_, pending := l.pending[h.Plane][h.Machine]
+	_, pending := l.pending[h.PlaneURL][h.MachineID]
 	if !linked || (!pending && link.LastResult == "ok" && attempt.Result == "ok") {
 		return
 	}
 	if l.pending == nil {
 		l.pending = map[string]map[string]localstate.ConnectAttempt{}
 	}
-	if l.pending[h.Plane] == nil {
-		l.pending[h.Plane] = map[string]localstate.ConnectAttempt{}
+	if l.pending[h.PlaneURL] == nil {
+		l.pending[h.PlaneURL] = map[string]localstate.ConnectAttempt{}
 	}
 
-	l.pending[h.Plane][h.Machine] = attempt
+	l.pending[h.PlaneURL][h.MachineID] = attempt
 	switch {
 	case l.isPrivateMux:
-	case h.Command != l.lastCommand:
-		l.lastCommand = h.Command
+	case h.CommandID != l.lastCommand:
+		l.lastCommand = h.CommandID
 		l.write()
 	case l.timer == nil:
 		l.timer = time.AfterFunc(attemptFlushDelay, l.flush)

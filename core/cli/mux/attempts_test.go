@@ -23,7 +23,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 
 	var links []localstate.Link
 	for i := range 5 {
-		links = append(links, localstate.Link{Machine: fmt.Sprint("m_", i)})
+		links = append(links, localstate.Link{MachineID: fmt.Sprint("m_", i)})
 	}
 
 	recorded := func() (n int) {
@@ -44,7 +44,7 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, isPrivateMux: private}
 			for _, l := range links {
-				log.record(mux.Hello{Plane: p.URL(), Machine: l.Machine, Command: "one"}, io.EOF)
+				log.record(mux.Hello{PlaneURL: p.URL(), MachineID: l.MachineID, CommandID: "one"}, io.EOF)
 			}
 
 			if got := recorded(); got != atOnce {

@@ -48,13 +48,13 @@ func newAutoUpdater(e *muxEnv) *autoUpdater {
 // updateWhenIdle updates a machine once it is idle, provided that a newer version is available and --updates allows
 // the update.
 func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget) {
-	when := m.Hello.Updates
+	when := m.Hello.UpdatesPolicy
 	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateDelay) {
 		return
 	}
 
 	dirs := u.ArtifactDirs()
-	if d := m.Hello.Artifacts; d != "" {
+	if d := m.Hello.ExtraArtifactsDir; d != "" {
 		dirs = append([]string{d}, dirs...)
 	}
 	if !artifact.HasNewer(dirs, m.AgentVersion) {
@@ -66,13 +66,13 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		return // the link was removed meanwhile
 	}
 
-	name := printable.Line(link.Name)
+	name := printable.Line(link.MachineName)
 	for {
 		up := wire.MuxUpdate{From: m.AgentVersion}
 		if when == cmdflags.UpdatesNotice {
 			if a, err := availableArtifact(ctx, u.newComposer(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
-				m.Report(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.Name), up.To))
+				m.ReportProgress(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.To))
 			}
 			return
 		}
@@ -93,26 +93,26 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		switch code := fault.CodeOf(err); {
 		case err == nil:
 			up.State = wire.UpdateDone
-			m.Report(up, fmt.Sprintf("%s was updated from %s to %s", name, m.AgentVersion, up.To))
+			m.ReportProgress(up, fmt.Sprintf("%s was updated from %s to %s", name, m.AgentVersion, up.To))
 			return
 		case code == wire.CodeDeferred || code == "install_running":
 			up.State = wire.UpdateDeferred
-			m.Report(up, "")
+			m.ReportProgress(up, "")
 		case code == "held":
 			up.State = wire.UpdateExcluded
-			m.Report(up, "")
+			m.ReportProgress(up, "")
 			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
 			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail)
 			if fault.Of(err).Hint == manualUpdateHint {
-				notice += "; " + manualUpdateHint + " " + command.Quote(link.Name)
+				notice += "; " + manualUpdateHint + " " + command.Quote(link.MachineName)
 			}
-			m.Report(up, notice)
+			m.ReportProgress(up, notice)
 			return
 		default:
 			up.State = wire.UpdateFailed
-			m.Report(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.AgentVersion, up.Detail))
+			m.ReportProgress(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.AgentVersion, up.Detail))
 			return
 		}
 
@@ -124,19 +124,19 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 
 // openInstaller returns the install environment and the SSH link needed to update m.
 func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, localstate.Link, error) {
-	p, err := u.Dirs.OpenPlane(m.Hello.Plane)
+	p, err := u.Dirs.OpenPlane(m.Hello.PlaneURL)
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
 
-	links, err := u.cachedPlane(m.Hello.Plane)
+	links, err := u.cachedPlane(m.Hello.PlaneURL)
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
 
-	link, found, err := links.Links().Get(m.Hello.Machine)
+	link, found, err := links.Links().Get(m.Hello.MachineID)
 	if err == nil && !found {
-		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.Machine)
+		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.MachineID)
 	}
 	if err != nil {
 		return nil, link, err
@@ -162,7 +162,7 @@ const manualUpdateHint = "run fleet update"
 // touchlessKey returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
 func (u *autoUpdater) touchlessKey(m server.UpdateTarget) (ssh.Signer, func(), error) {
-	plane, err := u.Dirs.OpenPlane(m.Hello.Plane)
+	plane, err := u.Dirs.OpenPlane(m.Hello.PlaneURL)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -191,7 +191,7 @@ func (u *autoUpdater) touchlessKey(m server.UpdateTarget) (ssh.Signer, func(), e
 
 // availableArtifact returns the artifact that an update would install.
 func availableArtifact(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
-	facts, err := m.Conn.Facts(ctx)
+	facts, err := m.Conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +212,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 		return nil, ctx.Err()
 	}
 	defer m.HoldOpen()()
-	m.Report(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
+	m.ReportProgress(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
 	return in.AutoUpdateOver(ctx, m.Conn, link, m.AgentVersion)
 }
 
@@ -220,7 +220,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 // ends first.
 func (u *autoUpdater) awaitIdle(ctx context.Context, m server.UpdateTarget) bool {
 	for backoff.Sleep(ctx, idleCheckInterval) {
-		if st, err := m.Status(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
+		if st, err := m.AgentStatus(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
 			return true
 		}
 	}

@@ -32,7 +32,7 @@ func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) 
 		return nil, err
 	}
 
-	s, err := mux.Running(ctx, o)
+	s, err := mux.ConnectIfRunning(ctx, o)
 	if s == nil || err != nil {
 		return none, err
 	}
@@ -43,5 +43,5 @@ func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) 
 		return nil, err
 	}
 
-	return a.Mux, nil
+	return a.MuxStatus, nil
 }

@@ -35,10 +35,10 @@ func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.processSettings) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
-	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
-	std.HasTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
+	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
+	std.HasControllingTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
 	std.RelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
-	return r.runForClient(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
+	return r.runForClient(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)
 }
 
 // processSettings returns the process-wide settings that can affect a command's output: the environment variables that

@@ -13,7 +13,7 @@ func startCommand() *command.Command {
 		Name:    "start",
 		Summary: "start the process that shares connections",
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(runStart),
+		Run:     factory.AdaptRun(runStart),
 	}
 }
 
@@ -35,5 +35,5 @@ func runStart(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return showMux(c.Call, a.Mux)
+	return showMux(c.Call, a.MuxStatus)
 }

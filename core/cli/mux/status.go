@@ -16,11 +16,11 @@ import (
 
 func statusCommand() *command.Command {
 	return &command.Command{
-		Name:    "status",
-		Summary: "show the shared connections",
-		Flags:   command.ListFlags(),
-		Mux:     command.Mux{CommitPoint: command.CommitOnOutput},
-		Run:     factory.Run(runStatus),
+		Name:      "status",
+		Summary:   "show the shared connections",
+		Flags:     command.ListFlags(),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput},
+		Run:       factory.AdaptRun(runStatus),
 	}
 }
 
@@ -34,7 +34,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 
 func showMux(c *command.Call, m *wire.Mux) error {
 	if c.WantsJSON() {
-		return command.PrintList(c, m, m.Connections)
+		return command.PrintJSONList(c, m, m.Connections)
 	}
 
 	if !m.Running {

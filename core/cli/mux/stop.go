@@ -15,7 +15,7 @@ func stopCommand() *command.Command {
 		Name:    "stop",
 		Summary: "close all shared connections",
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(runStop),
+		Run:     factory.AdaptRun(runStop),
 	}
 }
 
@@ -35,7 +35,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	case !m.Running:
 		c.Notef("no shared connections")
 	case clients > 0:
-		c.Notef("stopped; %s automatically", phrase.Count(clients, "client will reconnect", "clients will reconnect"))
+		c.Notef("stopped; %s automatically", phrase.CountWithNoun(clients, "client will reconnect", "clients will reconnect"))
 	default:
 		c.Notef("stopped")
 	}

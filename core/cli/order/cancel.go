@@ -58,7 +58,7 @@ second time. Files from --fetch remain: see fleet order free.`,
 			batchFormFlag(&opts.asBatch),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCancel(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCancel(ctx, c, via, opts) }),
 	}
 }
 
@@ -145,7 +145,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 
 // cancelOrder cancels a single order that waits.
 func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
-	name := phrase.OrderName(o)
+	name := phrase.QualifiedOrderID(o)
 	stop := remedy.Remove("to stop it", "order", "cancel", "--running", name).
 		Destroying("the order's unfinished work")
 	if o.State == wire.OrderRunning {
@@ -175,7 +175,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	for _, o := range s.Claimed {
 		latest[o.Machine] = o
 		if err := s.StopErrByMachine[o.Machine]; err != nil && s.StopFailed(o) {
-			follow.NoteFailure(c, phrase.MachineName(o.MachineName, o.Machine), err)
+			follow.NoteFailure(c, phrase.MachineNameOrID(o.MachineName, o.Machine), err)
 		}
 	}
 
@@ -194,11 +194,11 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	case s.Found.IsSingleOrder():
 		lines = s.Found.Orders
 	default:
-		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.Count(s.CancelledCount, "order", "orders"))
+		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.CountWithNoun(s.CancelledCount, "order", "orders"))
 	}
 
 	for _, o := range lines {
-		c.Stdout.Printf("%s  %s\n", phrase.OrderName(o), phrase.OrderState(o))
+		c.Stdout.Printf("%s  %s\n", phrase.QualifiedOrderID(o), phrase.DescribeOrderState(o))
 	}
 
 	return nil

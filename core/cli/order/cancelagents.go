@@ -105,6 +105,6 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 
 	group.Wait()
 	if n := int(notified.Load()); n > 0 && !c.WantsJSON() {
-		c.Notef("fleet: notified %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))
+		c.Notef("fleet: notified %d of %s over SSH", n, phrase.CountWithNoun(len(machines), "machine", "machines"))
 	}
 }

@@ -13,18 +13,18 @@ import (
 // A retry runs the scripts that were signed. These hints are for the person who has changed a script instead.
 
 // adviseCorrectedRun prints the typed fleet run again, for the machines that are left.
-func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fanout.Report, batch string) {
+func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, batch string) {
 	isScript := func(f command.TypedFlag) bool { return slices.Contains([]string{"script", "verify", "undo"}, f.Name) }
 	left := remainingMachines(c, report)
 	if len(left) == 0 || !slices.ContainsFunc(c.TypedFlags(), isScript) {
 		return
 	}
 
-	changes := []command.Change{command.WithValue("id", wire.NextCorrectionID(batch))}
+	changes := []command.RerunChange{command.WithFlagValue("id", wire.NextCorrectionID(batch))}
 	if cancel := cancelFirstHint(report, batch); cancel != "" {
 		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
-	line := selection.CommandLineFor(c, left, changes...)
+	line := selection.RerunCommandFor(c, left, changes...)
 	if line == "" {
 		adviseCorrection(c, report, batch)
 		return
@@ -34,32 +34,32 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 }
 
 // adviseCorrection is for a command that does not know the command line of the batch.
-func adviseCorrection(c *command.Call, report *fanout.Report, batch string) {
+func adviseCorrection(c *command.Call, report *fanout.Reporter, batch string) {
 	left := remainingMachines(c, report)
 	if len(left) == 0 {
 		return
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
-	start := command.Quote("fleet", "run", strings.Join(nameset.Fold(left), ","), "--id", wire.NextCorrectionID(id))
+	start := command.Quote("fleet", "run", strings.Join(nameset.FoldIntoRanges(left), ","), "--id", wire.NextCorrectionID(id))
 	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirstHint(report, batch), start)
 }
 
 // cancelFirstHint keeps the old script from the machines that still wait.
-func cancelFirstHint(report *fanout.Report, batch string) string {
-	if len(report.Unfinished().Waiting) == 0 {
+func cancelFirstHint(report *fanout.Reporter, batch string) string {
+	if len(report.Unsuccessful().WaitingWithReasons) == 0 {
 		return ""
 	}
 	return command.Quote("fleet", "order", "cancel", batch) + " && "
 }
 
 // remainingMachines returns nil unless a machine has failed, and a person reads the output.
-func remainingMachines(c *command.Call, report *fanout.Report) []string {
-	left := report.Unfinished()
+func remainingMachines(c *command.Call, report *fanout.Reporter) []string {
+	left := report.Unsuccessful()
 	if len(left.Failed) == 0 || c.WantsJSON() || c.Context().Err() != nil {
 		return nil
 	}
 	labels := slices.Concat(left.Failed, left.NotBegun)
-	for _, withReason := range left.Waiting {
+	for _, withReason := range left.WaitingWithReasons {
 		label, _, _ := strings.Cut(withReason, " ")
 		labels = append(labels, label)
 	}

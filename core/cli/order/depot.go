@@ -54,11 +54,11 @@ func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finde
 
 	one := fanout.NewMachineCall(c, machines[0])
 	printed := false
-	one.Out = usageTrackingWriter{one.Out, &printed}
-	one.Err = usageTrackingWriter{one.Err, &printed}
+	one.RawOut = usageTrackingWriter{one.RawOut, &printed}
+	one.RawErr = usageTrackingWriter{one.RawErr, &printed}
 
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
-	if err == nil && one.LostBytes > 0 && !one.StdoutComplete && needsWholeOutput(c.Call) {
+	if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && needsWholeOutput(c.Call) {
 		return true, gapsError()
 	}
 
@@ -98,7 +98,7 @@ func (r outputReader) addOutputHint(err error, one *fanout.MachineCall, order st
 		return f.AddSteps(remedy.Inspect("the depot works only if this workstation has the machine's encryption key", "help", "host", "audience"))
 	case r.depot != nil:
 		return localstate.WrapDepotError(err)
-	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
+	case f.Code != "no_destination" && f.ExitStatus != fault.Unreachable:
 		return err
 	default:
 		return f.AddSteps(follow.DepotHint)

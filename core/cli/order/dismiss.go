@@ -33,7 +33,7 @@ A failure that fleet run shows you at a terminal is dismissed automatically, unl
 next order with the same --replaces key succeeds on that machine.`,
 		MaxArgs: -1,
 		Flags:   command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss everything that fleet order ls --unresolved lists")),
-		Run:     factory.Run(opts.run),
+		Run:     factory.AdaptRun(opts.run),
 	}
 }
 
@@ -65,7 +65,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	return c.PrintResult(sum, nil, func() error {
-		_, err := c.Stdout.Printf("dismissed %s\n", phrase.Count(sum.Orders, "failed order", "failed orders"))
+		_, err := c.Stdout.Printf("dismissed %s\n", phrase.CountWithNoun(sum.Orders, "failed order", "failed orders"))
 		return err
 	})
 }

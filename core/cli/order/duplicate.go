@@ -15,7 +15,7 @@ import (
 // reports whether the caller should submit the new batch anyway.
 func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
 	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.Name)
-	if opts.yes || c.NoInput() || c.WantsJSON() {
+	if opts.yes || c.PromptsDisabled() || c.WantsJSON() {
 		return true, nil
 	}
 
@@ -26,7 +26,7 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 	defer terminal.Close()
 
 	if !duplicate.SameFiles {
-		err := terminal.RequireConsent(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
+		err := terminal.ConfirmIfInteractive(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
 		return err == nil, err
 	}
 

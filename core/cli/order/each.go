@@ -28,7 +28,7 @@ type eachOptions struct {
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.dir, "each", "",
-			"send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
+			"send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").TrackSet(&o.dirSet),
 		batchcmd.WithEachFlag(&o.withEach),
 	}
 }

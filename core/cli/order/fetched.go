@@ -35,7 +35,7 @@ type fetchDestination struct {
 }
 
 func (d *fetchDestination) flag() command.Flag {
-	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.onCommandLine)
+	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").TrackSetOnCommandLine(&d.onCommandLine)
 }
 
 func (opts *runOptions) checkDestination(c *command.Call) error {
@@ -60,7 +60,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
 
-	var exit *command.Exit
+	var exit *command.SilentExit
 	onlyWaits := someWait && errors.As(runErr, &exit) && exit.Status == fault.NotYet
 	switch {
 	case err == nil, runErr != nil && ctx.Err() != nil:
@@ -159,7 +159,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		return fanout.Outcome{Description: description}, localstate.WrapDepotError(err)
 	}
 
-	return fanout.Spec{SummaryPrefix: "storing the files"}.ListSelection().Each(ctx, c, machines, storeOne, nil)
+	return fanout.CommandSpec{SummaryPrefix: "storing the files"}.NewListSelection().RunEach(ctx, c, machines, storeOne, nil)
 }
 
 // isPlainName reports whether a text from the plane can name a directory.
@@ -210,14 +210,14 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.Machine
 		return "", err
 	}
 	if len(differing) > 0 {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.JoinNames(differing)).
+		return "", fault.New(fault.Refused, wire.CodeConflict, "did not overwrite existing files with different content: %s", phrase.JoinNamesTruncated(differing)).
 			WithSteps(remedy.Fix("the other files were saved; remove the existing files, or run fleet order output with another directory"))
 	}
 	if len(contents.SkippedPaths) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.SkippedPaths, ", "))
 	}
 
-	description = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
+	description = fmt.Sprintf("%s in %s", phrase.CountWithNoun(contents.Files, "file", "files"), dir)
 	if failed != "" {
 		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, description)
 	}

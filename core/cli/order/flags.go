@@ -27,7 +27,7 @@ type orderOptions struct {
 	files, fetch       []string
 	each               eachOptions
 	alone, repair      bool
-	workDir            reach.WorkDir
+	workDir            reach.WorkDirFlags
 	values             valueOptions
 	timeout            time.Duration
 	timeoutSet         bool
@@ -38,7 +38,7 @@ type orderOptions struct {
 }
 
 func (o *orderOptions) scriptFlag() command.Flag {
-	return command.String(&o.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").SetAnywhere(&o.scriptSet)
+	return command.String(&o.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").TrackSet(&o.scriptSet)
 }
 
 func (o *orderOptions) fetchFlag() command.Flag {
@@ -50,7 +50,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 	return slices.Concat(
 		command.Flags{
 			o.scriptFlag(),
-			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
+			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").TrackSet(&o.idSet),
 			keyring.SignKeyFlag(&o.signKey),
 		},
 		command.Flags{
@@ -60,12 +60,12 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		o.phases.flags().InHelpSection("verification"),
 		o.pacing.Flags().InHelpSection("pacing"),
 		batchcmd.WindowFlags(&o.window).With(
-			command.String(&o.replaces, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
+			command.String(&o.replaces, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").TrackSet(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only when nothing else is running on the machine"),
 			command.Bool(&o.repair, "repair", "start even while hung or --alone orders are running, or disk or memory is low"),
 		).InHelpSection("scheduling"),
 		slices.Concat(o.workDir.Flags(), o.values.flags()).With(
-			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet),
+			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).TrackSet(&o.timeoutSet),
 		).InHelpSection("the command"),
 	)
 }
@@ -132,7 +132,7 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 		job.Work.Argv = []wire.Exact{scriptfile.DisplayName(o.script)}
 	}
 
-	for _, word := range c.Rest {
+	for _, word := range c.RemoteCommand {
 		job.Work.Argv = append(job.Work.Argv, wire.Exact(word))
 	}
 
@@ -142,7 +142,7 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	if job.Values, err = o.values.read(c); err != nil {
 		return job, err
 	}
-	if !o.scriptSet && len(c.Rest) > 0 && isForeignScript(c.Rest, job.Values.Input) {
+	if !o.scriptSet && len(c.RemoteCommand) > 0 && isForeignScript(c.RemoteCommand, job.Values.Input) {
 		noteForeignScript(c)
 	}
 
@@ -192,8 +192,8 @@ func (o *orderOptions) firstBatchOnlyFlag() string {
 
 // valueOptions holds the flags for batch.Values.
 type valueOptions struct {
-	variables reach.Variables
-	input     reach.Input
+	variables reach.EnvFlags
+	input     reach.StdinFlags
 }
 
 func (o *valueOptions) flags() command.Flags {
@@ -219,7 +219,7 @@ func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 	}
 
 	if o.input.Send {
-		values.Input, err = scriptfile.ReadPart(c.Input(), "standard input")
+		values.Input, err = scriptfile.ReadPart(c.InterruptibleStdin(), "standard input")
 	}
 
 	return values, err

@@ -41,7 +41,7 @@ code is 8. Use MACHINE/ID to free only one finished order.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.order},
 		Flags:      command.JSONFlags(true).With(keyring.SignKeyFlag(&opts.signKey)),
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
 	}
 }
 
@@ -75,7 +75,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 			f.ordersByMachine[o.Machine] = append(f.ordersByMachine[o.Machine], o)
 		}
 	}
-	return fanout.Spec{SummaryPrefix: "freeing the files"}.ListSelection().Each(ctx, c, machines, f.freeMachine, nil)
+	return fanout.CommandSpec{SummaryPrefix: "freeing the files"}.NewListSelection().RunEach(ctx, c, machines, f.freeMachine, nil)
 }
 
 // freeRun is the state of one fleet order free.

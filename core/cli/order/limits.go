@@ -23,8 +23,8 @@ import (
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
 func checkKeyLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) error {
 	p := client.Plane
-	isJob := c.WantsJSON() || c.Factory.Identity.JobInvitation != nil || c.Factory.Identity.HasToken()
-	hasLatestList := p.Membership().SyncsThroughDepot() && c.Factory.ExchangeError() == nil
+	isJob := c.WantsJSON() || c.Factory.Identity.JobInvitation != nil || c.Factory.Identity.HasAutomationToken()
+	hasLatestList := p.Membership().SyncsThroughDepot() && c.Factory.LastTeamSyncError() == nil
 	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
 	}

@@ -58,16 +58,16 @@ whenever it changes.`,
 		Flags: append(append(command.ListFlags(),
 			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed,
 				wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
-			command.String(&opts.batch, "batch", "", "only orders in the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
+			command.String(&opts.batch, "batch", "", "only orders in the batch `ID`, or PERSON:ID").TrackSet(&opts.batchSet),
 			command.Bool(&opts.failed, "failed", "only failed orders"),
 			command.Bool(&opts.unresolved, "unresolved", "only failed orders that need attention"),
-			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
-			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
+			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").TrackSet(&opts.machineSet),
+			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").TrackSet(&opts.submitterSet),
 			command.String(&opts.since, "since", "", "only orders submitted since `TIME`: 24h, or 2026-01-31"),
-			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
+			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").TrackSet(&opts.limitSet),
 			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.FilterFlags().
 			With(fanout.IgnoreMissingFlag()...)...),
-		Run: factory.Run(opts.run)}
+		Run: factory.AdaptRun(opts.run)}
 }
 
 // check returns the part of the filter that needs no request.
@@ -271,7 +271,7 @@ func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRe
 	}
 
 	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
-	if err == nil || read > 0 || fault.Of(err).Exit != fault.Usage {
+	if err == nil || read > 0 || fault.Of(err).ExitStatus != fault.Usage {
 		return err
 	}
 
@@ -312,7 +312,7 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 
 	machines, err := client.NamesAndIDs(ctx, f)
 	if err == nil {
-		err = fanout.CheckSelector(ctx, c, client, f, len(machines))
+		err = fanout.CheckSelectorTypos(ctx, c, client, f, len(machines))
 	}
 
 	ids := map[string]bool{}
@@ -330,9 +330,9 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := printable.Truncate(describeWork(o), 60)
-		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)},
-			termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
+		text := printable.EscapeAndTruncate(describeWork(o), 60)
+		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineNameOrID(o.MachineName, o.Machine)},
+			termtable.Cell{Text: phrase.DescribeOrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
 	}
 

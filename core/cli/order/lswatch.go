@@ -29,7 +29,7 @@ func changePrinter(c *command.Call) func([]wire.OrderRecord) error {
 		now := make(map[[2]string]string, len(orders))
 		for _, o := range slices.Backward(orders) {
 			key := [2]string{o.Machine, o.ID}
-			now[key] = phrase.OrderState(o)
+			now[key] = phrase.DescribeOrderState(o)
 			if o.Exit != nil {
 				now[key] += fmt.Sprintf("  %d", *o.Exit)
 			}
@@ -40,7 +40,7 @@ func changePrinter(c *command.Call) func([]wire.OrderRecord) error {
 			case c.JSONLines:
 				err = printOrder(c, o)
 			default:
-				_, err = c.Stdout.Printf("%s  %s\n", phrase.OrderName(o), now[key])
+				_, err = c.Stdout.Printf("%s  %s\n", phrase.QualifiedOrderID(o), now[key])
 			}
 			if err != nil {
 				return err

@@ -43,14 +43,14 @@ fleet order free.
 With MACHINE/ID and SSH access, fleet does not need the plane. The machine keeps order output as
 long as any other session output: see fleet help attach.`,
 		Flags: command.JSONFlags(true).With(
-			command.String(&to, "to", "", "save the fetched files under `DIR`").SetOutsideConfig(&toGiven),
-			fanout.GroupFlag(&group),
+			command.String(&to, "to", "", "save the fetched files under `DIR`").TrackSetOutsideConfig(&toGiven),
+			fanout.GroupOutputFlag(&group),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: c.Factory.ChosenDepot(), groupsOutput: group}
+			r := outputReader{via: via, depot: c.Factory.OpenChosenDepot(), groupsOutput: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
 		})}
@@ -190,11 +190,11 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 	}
 
 	whole := needsWholeOutput(c.Call)
-	err = attach.Follow(ctx, agent, session.ID, whole)
+	err = attach.FollowOutput(ctx, agent, session.ID, whole)
 	if whole && fault.CodeOf(err) == follow.CodeGaps {
 		return gapsError()
 	}
-	if errors.As(err, new(*command.Exit)) {
+	if errors.As(err, new(*command.SilentExit)) {
 		return nil // the order's exit code does not matter, because the person asked only for the output
 	}
 	return err
@@ -209,12 +209,12 @@ func startedOrders(c *command.Call, found *batch.FoundOrders) ([]wire.OrderRecor
 	}
 	if len(unsure) > 0 {
 		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet",
-			phrase.Count(len(unsure), "order", "orders"))
+			phrase.CountWithNoun(len(unsure), "order", "orders"))
 	}
 
 	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:
-		c.Notef("fleet: %s not started", phrase.Count(skipped, "order has", "orders have"))
+		c.Notef("fleet: %s not started", phrase.CountWithNoun(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
 		return nil, fault.New(fault.NotYet, "not_yet", "no order in batch %s has started", found.Name).WithSteps(remedy.Inspect("", "order", "wait", found.Name))
@@ -246,26 +246,26 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 
 	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
-		outcome := fanout.Outcome{Printed: true, OutputMissing: follow.WithGaps(nil, one.LostBytes)}
+		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithGaps(nil, one.LostOutputBytes)}
 		return outcome, r.addOutputHint(err, one, ids[one.ID])
 	}
 
-	selection := fanout.Spec{StreamsOutput: true, OutputEnds: true, SummaryPrefix: "reading the output"}.ListSelection()
-	selection.Group = r.groupsOutput
-	return selection.Each(ctx, c, machines, printOne, nil)
+	selection := fanout.CommandSpec{StreamsOutput: true, OutputIsFinite: true, SummaryPrefix: "reading the output"}.NewListSelection()
+	selection.GroupOutput = r.groupsOutput
+	return selection.RunEach(ctx, c, machines, printOne, nil)
 }
 
 // noOutputError returns the error for an order that has no session on its machine.
 func noOutputError(o wire.OrderRecord) error {
-	name := phrase.OrderName(o)
+	name := phrase.QualifiedOrderID(o)
 	switch {
 	case !wire.OrderEnded(o.State):
-		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.OrderState(o)).
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, phrase.DescribeOrderState(o)).
 			WithSteps(remedy.Inspect("", "order", "wait", name))
 	case o.StartedAt == nil && o.MayHaveRun():
 		return batch.MayHaveRunError(o)
 	case o.StartedAt == nil:
-		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.OrderState(o))
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, phrase.DescribeOrderState(o))
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine no longer has the output of the order %s", name)
 }

@@ -39,11 +39,11 @@ type phaseOptions struct {
 
 func (o *phaseOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` passes on the machine afterwards").SetAnywhere(&o.verifySet),
+		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` passes on the machine afterwards").TrackSet(&o.verifySet),
 		command.Duration(&o.within, "within", wire.DefaultVerifyTimeout,
-			"give the machine `D` to reach the plane again and to pass --verify").SetAnywhere(&o.withinSet),
-		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D` (default: 15s with --undo or --reboot)").SetAnywhere(&o.soakSet),
-		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").SetAnywhere(&o.undoSet),
+			"give the machine `D` to reach the plane again and to pass --verify").TrackSet(&o.withinSet),
+		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D` (default: 15s with --undo or --reboot)").TrackSet(&o.soakSet),
+		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").TrackSet(&o.undoSet),
 		command.Bool(&o.reboot, "reboot", "reboot after the command and after an undo, and verify after the boot"),
 	}
 }

@@ -22,6 +22,6 @@ func preparePlan(ctx context.Context, c *command.Call, client *batchcmd.Client, 
 	if len(overridden) == 0 {
 		return plan, nil
 	}
-	doubt := fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, phrase.JoinNames(overridden))
+	doubt := fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, phrase.JoinNamesTruncated(overridden))
 	return plan, releasecmd.Confirm(ctx, c, []string{doubt}, yes)
 }

@@ -32,13 +32,13 @@ it. The machine keeps up to 8 KiB of the command until it removes the order's ou
 		MinArgs: 1,
 		MaxArgs: 1,
 		Flags:   command.JSONFlags(false).With(batchFormFlag(&asBatch)),
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
 	}
 }
 
 // batchFormFlag is for scripts, which cannot know how many machines a selector has matched.
 func batchFormFlag(into *bool) command.Flag {
-	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine").OnInStrict()
+	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine").DefaultOnInStrict()
 }
 
 func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool) error {

@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-var orderSubmitSpec = fanout.Spec{Verb: "submit the order", IsAction: true, StartsAllAtOnce: true, PacedByPlane: true}
+var orderSubmitSpec = fanout.CommandSpec{DryRunVerb: "submit the order", NeedsMatchIfStrict: true, StartsAllAtOnce: true, PacedByPlane: true}
 
 func submitCommand(via reach.Reach) *command.Command {
 	opts := &runOptions{submitOnly: true}
 	return &command.Command{
 		Name:      "submit",
-		Group:     command.AdvancedGroup,
+		HelpGroup: command.AdvancedGroup,
 		ArgsUsage: "MACHINE…|SELECTOR -- CMD…",
 		Summary:   "queue a command for a machine",
 		Help: `fleet signs the order with your login key, or with --sign-key, encrypts it for the machine, and
@@ -50,20 +50,20 @@ rollouts, which also explains --verify, --soak, --undo and --reboot.
 
 With --wait, fleet waits for the command to finish and exits with its exit code, or with 255 if
 the command did not run or fleet itself failed.`,
-		MaxArgs:      -1,
-		Rest:         command.RestRequired,
-		ArgFlags:     fanout.SelectionFlags(),
-		ProgramFlags: command.Flags{opts.scriptFlag(), opts.fetchFlag()},
+		MaxArgs:            -1,
+		RestMode:           command.RestRequired,
+		FlagsReplacingArgs: fanout.SelectionFlags(),
+		FlagsNamingProgram: command.Flags{opts.scriptFlag(), opts.fetchFlag()},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.flags(0, "stop the command after it has run for `D`"),
 			command.Flags{command.Bool(&opts.wait, "wait", "wait for the command to finish"), releasecmd.YesFlag(&opts.yes)},
 			orderSubmitSpec.Flags(),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			spec := orderSubmitSpec
 			if opts.wait {
-				spec.FailureExit = fault.ExecFailure
+				spec.FailureExitCode = fault.ExecFailure
 			}
 			return opts.markOwnFailure(opts.run(ctx, c, via, spec))
 		}),
@@ -76,10 +76,10 @@ func (opts *runOptions) markOwnFailure(err error) error {
 	if err == nil || !opts.wait {
 		return err
 	}
-	if errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+	if errors.As(err, new(*command.SilentExit)) || f.ExitStatus == fault.Usage || f.ExitStatus == fault.Interrupted {
 		return err
 	}
-	f.Exit = fault.ExecFailure
+	f.ExitStatus = fault.ExecFailure
 	return f
 }
 

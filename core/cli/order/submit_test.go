@@ -372,7 +372,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := w.plane.Links().Save(t.Context(), localstate.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {
+	if err := w.plane.Links().Save(t.Context(), localstate.Link{MachineID: w.laptop.ID, MachineName: "laptop", Host: "127.0.0.1"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {

@@ -39,7 +39,7 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	sendErr := plan.Send(ctx)
-	s := &submissionResults{pendingByMachine: map[string]*batch.PendingOrder{}, manyMachines: selection.IsList()}
+	s := &submissionResults{pendingByMachine: map[string]*batch.PendingOrder{}, manyMachines: selection.PrintsList()}
 	var machines []lookup.Machine
 
 	var orders []wire.OrderRecord
@@ -59,14 +59,14 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
-	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
+	err = selection.RunEach(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
 	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:
 		return batch.InterruptedWaitError("batch", cmp.Or(orders[0].Batch, orders[0].ID))
 	case err != nil && s.manyMachines && ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
-		return &command.Exit{Status: fault.Partial}
+		return &command.SilentExit{Status: fault.Partial}
 	}
 
 	return err
@@ -116,14 +116,14 @@ func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) 
 			if err := done.PrintText(at.Call.Call); err != nil {
 				return done, err
 			}
-			done.Printed = true
+			done.AlreadyPrinted = true
 		}
-		done.Exit, err = s.awaitExit(ctx, &o)
+		done.ExitCode, err = s.awaitExit(ctx, &o)
 		follow.NotePhases(at.Call.Call, o)
 	}
 
 	o.Schema = wire.SchemaOrder
-	done.Document = o
+	done.JSONDocument = o
 	return done, err
 }
 
@@ -139,7 +139,7 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 
 	switch {
 	case !ended && errors.Is(s.stopErr, context.Canceled):
-		return 0, batch.InterruptedWaitError("order", phrase.OrderName(*o))
+		return 0, batch.InterruptedWaitError("order", phrase.QualifiedOrderID(*o))
 	case !ended:
 		return 0, s.stopErr
 	}
@@ -158,5 +158,5 @@ func describeStartTime(o wire.OrderRecord) string {
 	if o.StartedAt == nil {
 		return ""
 	}
-	return ", and it " + phrase.OrderTime(o, time.Now())
+	return ", and it " + phrase.DescribeOrderStart(o, time.Now())
 }

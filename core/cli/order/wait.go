@@ -37,7 +37,7 @@ The exit code is 255 if fleet itself failed. Interrupting fleet does not cancel 
 		Flags: append(command.JSONFlags(true), batchFormFlag(&opts.asBatch),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
 		Positional: []*string{&opts.order},
-		Run:        factory.Run(opts.run)}
+		Run:        factory.AdaptRun(opts.run)}
 }
 
 func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
@@ -83,8 +83,8 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if missing := found.Batch.Size - len(targets); missing > 0 {
-		c.Notef("fleet: the plane had no orders for %s in this batch", phrase.Count(missing, "more machine", "more machines"))
-		return &command.Exit{Status: fault.Partial}
+		c.Notef("fleet: the plane had no orders for %s in this batch", phrase.CountWithNoun(missing, "more machine", "more machines"))
+		return &command.SilentExit{Status: fault.Partial}
 	}
 
 	return nil
@@ -104,9 +104,9 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return batch.InterruptedWaitError("order", phrase.OrderName(o))
+		return batch.InterruptedWaitError("order", phrase.QualifiedOrderID(o))
 	case timeoutCtx.Err() != nil:
-		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
+		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.QualifiedOrderID(o), opts.timeout, phrase.DescribeOrderState(o))
 	default:
 		return err
 	}
@@ -120,7 +120,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	follow.NotePhases(c, o)
 	exit, err := follow.ExitCode(o)
 	if err == nil && exit != 0 {
-		return &command.Exit{Status: exit}
+		return &command.SilentExit{Status: exit}
 	}
 
 	return err

@@ -20,13 +20,13 @@ const dismissTimeout = 5 * time.Second
 // changed, and missing files are easy to overlook, so neither is plain.
 func isWatchedByUser(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
 	isPlain := work.Phases == nil && len(opts.fetch) == 0
-	isJob := c.Strict || c.Factory.Identity.HasToken() || c.Factory.Identity.JobInvitation != nil
+	isJob := c.Strict || c.Factory.Identity.HasAutomationToken() || c.Factory.Identity.JobInvitation != nil
 	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
 }
 
 // dismissPrintedFailures dismisses the failures that the report has printed. Orders that fail later still need attention.
 // It fails for a limited key, which may not dismiss orders.
-func dismissPrintedFailures(ctx context.Context, client *planeclient.Client, report *fanout.Report) error {
+func dismissPrintedFailures(ctx context.Context, client *planeclient.Client, report *fanout.Reporter) error {
 	var seen []wire.Dismissal
 	hasAll := true
 	for _, result := range report.Results() {

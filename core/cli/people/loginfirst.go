@@ -45,7 +45,7 @@ func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitati
 
 // createKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
 func createKey(c *command.Call) (ssh.Signer, func(), error) {
-	file, err := keyring.Create(c)
+	file, err := keyring.CreateDefaultKey(c)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -66,7 +66,7 @@ func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
 	case errors.Is(err, depot.ErrPinMismatch), errors.As(err, new(*depot.Refusal)):
 		return f.WithHint("%s", renew)
-	case f.Exit == fault.Unreachable:
+	case f.ExitStatus == fault.Unreachable:
 		return f.WithHint("check that the name resolves to the server and that its firewall allows the port; then run this command again")
 	}
 
@@ -96,7 +96,7 @@ func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url 
 
 	quiet := *c.Call // the lines below replace the notes about each entry
 	quiet.JSON = true
-	if err := team.InitOrResume(ctx, factory.TeamSession(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
+	if err := team.InitOrResume(ctx, factory.TeamDeps(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
 
@@ -138,7 +138,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 func (opts *Login) chooseNewTeamDir(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeamDir != "":
-		return cmdflags.TeamDir(c.Call, opts.newTeamDir)
+		return cmdflags.AbsTeamDir(c.Call, opts.newTeamDir)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
 	case v == nil && opts.wantsTeam:

@@ -29,7 +29,7 @@ func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir stri
 	}
 	defer done()
 	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
-	return keyring.AnnotateRefusal(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
+	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
 // chosenKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
@@ -50,14 +50,14 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
 func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
-	c.Factory.MarkPlaneUnknown()
+	c.Factory.MarkHintPlaneUnknown()
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeamDir != "" {
 		return nil, fault.Usagef("cannot use --new-team with an invitation to an existing team")
 	}
 
-	if err := cmdflags.GlobalsOf(c.Call).CheckTeamPin(); err != nil {
+	if err := cmdflags.GlobalsOf(c.Call).CheckTeamPinFormat(); err != nil {
 		return nil, err
 	}
 
@@ -96,17 +96,17 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 		return err
 	}
 
-	err = c.Factory.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) {
+	err = c.Factory.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
-		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
-			choice.SSHArgs = sshconfig.Flags{Identities: []string{file}}.Args()
+		if file := opts.keySource(c).ReusablePath(); file != "" && len(choice.SSHArgs) == 0 {
+			choice.SSHArgs = sshconfig.Flags{IdentityFiles: []string{file}}.Args()
 		}
 	})
 	if err == nil && opts.invite.ReplacedKey != "" {
 		err = p.Login().BeginKeyReplacement(opts.invite.ReplacedKey, p.Login().KeyFingerprint())
 	}
 	if err == nil {
-		s := factory.TeamSession(c, p, opts.KeyFile)
+		s := factory.TeamDeps(c, p, opts.KeyFile)
 		s.LastRead.Store(accepted)
 		err = team.RedeemInvitation(ctx, s, opts.invite)
 	}

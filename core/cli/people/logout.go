@@ -11,19 +11,19 @@ import (
 )
 
 func logoutCommand() *command.Command {
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		SkipsSlowSetup: true,
 		Name:           "logout",
 		Summary:        "log out of the plane",
 		Help: `fleet revokes all login sessions that this workstation opened at the plane, including their
 browser sessions. If the plane does not confirm this, the command fails. fleet then stops using
 those sessions, and keeps them only so that the next fleet logout can retry.`,
-		Run: factory.Run(runLogout),
+		Run: factory.AdaptRun(runLogout),
 	})
 }
 
 func runLogout(ctx context.Context, c *factory.Call) error {
-	if c.Factory.Identity.HasToken() {
+	if c.Factory.Identity.HasAutomationToken() {
 		return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
 	}
 
@@ -39,7 +39,7 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
 	if err := plane.Login().RevokeOldSessions(ctx, c.Factory.AnonymousClient); err != nil {
 		f := fault.Of(err)
-		return fault.New(f.Exit, f.Code, "logged out on this workstation, but not at the plane: %w", err).
+		return fault.New(f.ExitStatus, f.Code, "logged out on this workstation, but not at the plane: %w", err).
 			WithHint("the login session stays valid for up to 12 hours; to revoke it, run fleet logout again")
 	}
 
@@ -60,11 +60,11 @@ func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) 
 		return nil // without these options, no command can have shared a connection
 	}
 
-	s, err := mux.Running(ctx, o)
+	s, err := mux.ConnectIfRunning(ctx, o)
 	if s == nil || err != nil {
 		return err
 	}
 
-	_, err = s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
+	_, err = s.CallWithoutUpgrade(ctx, mux.Hello{Op: mux.OpForget, PlaneURL: plane})
 	return err
 }

@@ -73,7 +73,7 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 
 	for _, s := range change.SignerOn {
 		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s",
-			phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
+			phrase.MachineNameOrID(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineNameOrID(s.Name, s.Machine)))
 	}
 
 	if change.MoreSignerOn > 0 {

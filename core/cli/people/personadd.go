@@ -26,21 +26,21 @@ type personAddOptions struct {
 
 func personAddCommand() *command.Command {
 	var opts personAddOptions
-	return command.WithJSONResult(&command.Command{
-		Name:          "add",
-		ArgsUsage:     "NAME",
-		Summary:       "invite a user",
-		Help:          "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
-		ConfusionHint: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
+	return command.WithJSONDone(&command.Command{
+		Name:           "add",
+		ArgsUsage:      "NAME",
+		Summary:        "invite a user",
+		Help:           "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
+		UsageErrorHint: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
 		Flags: command.Flags{
-			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").SetAnywhere(&opts.roleSet),
+			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").TrackSet(&opts.roleSet),
 			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
 			opts.out.flag(),
 		},
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonAdd(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonAdd(ctx, c, opts) }),
 	})
 }
 
@@ -58,7 +58,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclient.Client) (string, error) {
 	person, err := client.Person(ctx, o.name)
 	switch {
-	case err != nil && fault.Of(err).Exit == fault.NotFound:
+	case err != nil && fault.Of(err).ExitStatus == fault.NotFound:
 		return o.role, nil
 	case err != nil:
 		return "", err

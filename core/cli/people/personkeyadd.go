@@ -35,7 +35,7 @@ func personKeyAddCommand() *command.Command {
 		MinArgs:    2,
 		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.file},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyAdd(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonKeyAdd(ctx, c, opts) }),
 	}
 }
 
@@ -47,7 +47,7 @@ func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOpti
 	if err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -60,9 +60,9 @@ func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOpti
 }
 
 func readPublicKey(c *command.Call, file string) (string, error) {
-	in := c.Input()
+	in := c.InterruptibleStdin()
 	if file != "-" {
-		f, err := textfile.Open(file)
+		f, err := textfile.OpenInterruptible(file)
 		if err != nil {
 			return "", fmt.Errorf("cannot read the public key: %w", err)
 		}

@@ -22,7 +22,7 @@ func personKeyLsCommand() *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyLs(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonKeyLs(ctx, c, opts) }),
 	}
 }
 
@@ -30,7 +30,7 @@ func runPersonKeyLs(ctx context.Context, c *factory.Call, opts personOptions) er
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func runPersonKeyLs(ctx context.Context, c *factory.Call, opts personOptions) er
 		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, person, person.Keys)
+		return command.PrintJSONList(c.Call, person, person.Keys)
 	}
 	return keyGrid(person.Keys, time.Now()).Write(termtable.ScreenOf(c.Call))
 }

@@ -21,7 +21,7 @@ func personKeyRmCommand() *command.Command {
 		MinArgs:    2,
 		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.fingerprint},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonKeyRm(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonKeyRm(ctx, c, opts) }),
 	}
 }
 
@@ -36,7 +36,7 @@ func runPersonKeyRm(ctx context.Context, c *factory.Call, opts personKeyRmOption
 	if err := opts.check(); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

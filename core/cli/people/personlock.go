@@ -21,7 +21,7 @@ unlock, they can log in again, but need new tokens.`,
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonLock(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonLock(ctx, c, opts) }),
 	}
 }
 
@@ -29,7 +29,7 @@ func runPersonLock(ctx context.Context, c *factory.Call, opts personOptions) err
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

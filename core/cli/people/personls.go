@@ -17,12 +17,12 @@ func personLsCommand() *command.Command {
 		Name:    "ls",
 		Summary: "list users and pending invitations",
 		Flags:   command.ListFlags(),
-		Run:     factory.Run(runPersonLs),
+		Run:     factory.AdaptRun(runPersonLs),
 	}
 }
 
 func runPersonLs(ctx context.Context, c *factory.Call) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, list, list.Persons)
+		return command.PrintJSONList(c.Call, list, list.Persons)
 	}
 	me, err := client.Whoami(ctx)
 	if err != nil {

@@ -19,7 +19,7 @@ func personRmCommand() *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRm(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonRm(ctx, c, opts) }),
 	}
 }
 
@@ -27,7 +27,7 @@ func runPersonRm(ctx context.Context, c *factory.Call, opts personOptions) error
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

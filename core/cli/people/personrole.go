@@ -27,7 +27,7 @@ invalid. Their machines, orders and SSH access are not affected.`,
 		MinArgs:    2,
 		MaxArgs:    2,
 		Positional: []*string{&opts.name, &opts.role},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonRole(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonRole(ctx, c, opts) }),
 	}
 }
 
@@ -38,7 +38,7 @@ func runPersonRole(ctx context.Context, c *factory.Call, opts personRoleOptions)
 	if !wire.IsRole(opts.role) {
 		return fault.Usagef("the role must be member, operator or owner, not %q", opts.role)
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

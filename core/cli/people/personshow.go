@@ -23,7 +23,7 @@ func personShowCommand() *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonShow(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonShow(ctx, c, opts) }),
 	}
 }
 
@@ -31,7 +31,7 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

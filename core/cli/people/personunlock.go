@@ -39,7 +39,7 @@ after that time, and their pending invitations.`,
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runPersonUnlock(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runPersonUnlock(ctx, c, opts) }),
 	}
 }
 
@@ -71,7 +71,7 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 	if err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func unlockPerson(ctx context.Context, client *planeclient.Client, name string, 
 		return client.UnlockPerson(ctx, name)
 	}
 	change, err := client.UnlockPersonSince(ctx, name, since, keep)
-	if f := fault.Of(err); f != nil && f.Exit == fault.NotFound && personExists(ctx, client, name) {
+	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotFound && personExists(ctx, client, name) {
 		return change, fault.New(fault.Refused, wire.CodeConflict, "this plane is too old for --since; nothing was changed").
 			WithHint("remove the keys with fleet person key rm %s FINGERPRINT, and then run fleet person unlock %s", name, name)
 	}

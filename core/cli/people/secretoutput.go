@@ -44,7 +44,7 @@ func (o secretOutput) write(c *command.Call, secret string) error {
 		_, err := c.Stdout.Println(secret)
 		return err
 	}
-	err := durable.CreateFile(o.path, []byte(secret+"\n"), 0o600)
+	err := durable.WriteNewFile(o.path, []byte(secret+"\n"), 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fault.Usagef("%s already exists", o.path)
 	}

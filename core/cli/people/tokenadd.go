@@ -38,7 +38,7 @@ func tokenAddCommand() *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenAdd(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runTokenAdd(ctx, c, opts) }),
 	}
 }
 
@@ -74,7 +74,7 @@ func runTokenAdd(ctx context.Context, c *factory.Call, opts tokenAddOptions) err
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -13,11 +13,11 @@ import (
 )
 
 func tokenLsCommand() *command.Command {
-	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.ListFlags(), Run: factory.Run(runTokenLs)}
+	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.ListFlags(), Run: factory.AdaptRun(runTokenLs)}
 }
 
 func runTokenLs(ctx context.Context, c *factory.Call) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func runTokenLs(ctx context.Context, c *factory.Call) error {
 		list.Tokens = []wire.Token{}
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, list, list.Tokens)
+		return command.PrintJSONList(c.Call, list, list.Tokens)
 	}
 	if len(list.Tokens) == 0 {
 		c.Notef("no tokens")

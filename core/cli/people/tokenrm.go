@@ -13,14 +13,14 @@ type tokenRmOptions struct {
 
 func tokenRmCommand() *command.Command {
 	var opts tokenRmOptions
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:       "rm",
 		ArgsUsage:  "NAME",
 		Summary:    "remove a token",
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runTokenRm(ctx, c, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runTokenRm(ctx, c, opts) }),
 	})
 }
 
@@ -29,7 +29,7 @@ func runTokenRm(ctx context.Context, c *factory.Call, opts tokenRmOptions) error
 		return err
 	}
 
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

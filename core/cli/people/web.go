@@ -35,12 +35,12 @@ approve machines. On a terminal, fleet also shows the link as a QR code.`,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
 			command.String(&opts.pagesURL, "pages-url", "",
 				"use `URL` in the link, if the plane serves its web pages under this alternate name").Env("FLEET_PAGES_URL")),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWeb(ctx, c, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runWeb(ctx, c, opts) }),
 	}
 }
 
 func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -25,13 +25,13 @@ func whoamiCommand() *command.Command {
 		Summary: "show who you are at the plane",
 		Help:    "On standard error, fleet shows your key, where the identity and the key come from, and the other planes that this workstation knows.",
 		Flags:   command.JSONFlags(false),
-		Run:     factory.Run(runWhoami),
+		Run:     factory.AdaptRun(runWhoami),
 	}
 }
 
 func runWhoami(ctx context.Context, c *factory.Call) error {
 	f := c.Factory
-	p, client, err := f.Connect()
+	p, client, err := f.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	identityFrom, keyFrom := f.DescribeOrigins(p)
+	identityFrom, keyFrom := f.DescribeIdentitySource(p)
 	others := slices.DeleteFunc(f.Dirs.KnownPlanes(), func(url string) bool { return url == p.URL() })
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami

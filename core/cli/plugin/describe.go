@@ -18,7 +18,7 @@ func describeCommand(b installenv.Build) *command.Command {
 		MinArgs:   1,
 		MaxArgs:   1,
 		Flags:     command.JSONFlags(false),
-		Run:       factory.Run(installenv.WithEnv(b, runDescribe)),
+		Run:       factory.AdaptRun(installenv.WithEnv(b, runDescribe)),
 	}
 }
 
@@ -29,9 +29,9 @@ func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	}
 
 	var d sdk.Description
-	if found != nil && found.Entry.File != "" {
-		d = found.Entry.Description // the lock file contains the description, so the plugin does not have to run
-	} else if d, _, err = e.Catalog.Describe(ctx, path); err != nil {
+	if found != nil && found.LockEntry.FileName != "" {
+		d = found.LockEntry.Description // the lock file contains the description, so the plugin does not have to run
+	} else if d, _, err = e.Catalog.DescribeAndHash(ctx, path); err != nil {
 		return err
 	}
 

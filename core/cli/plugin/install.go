@@ -32,7 +32,7 @@ previously installed ones.`,
 		MinArgs: 1,
 		MaxArgs: -1,
 		Flags:   command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this workstation; requires root")),
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
@@ -48,7 +48,7 @@ func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *fact
 		builds[file] = append(builds[file], path)
 	}
 
-	doc := plugin.ListDoc{Schema: plugin.SchemaPlugins, Paths: []plugin.PathDoc{}}
+	doc := plugin.ListDoc{Schema: plugin.SchemaPlugins, SearchedPaths: []plugin.PathDoc{}}
 	for _, file := range slices.Sorted(maps.Keys(builds)) {
 		p, err := plugins.Install(ctx, builds[file][0], builds[file][1:]...)
 		if err != nil {
@@ -71,7 +71,7 @@ func printInstalled(c *command.Call, p plugin.PluginDoc) error {
 	if c.WantsJSON() {
 		return nil
 	}
-	_, err := c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.File, p.Version, p.SHA256)
+	_, err := c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.FileName, p.Version, p.SHA256)
 	if len(p.Platforms) > 0 {
 		c.Notef("it is built for %s; machines get it with fleet update or fleet install", strings.Join(p.Platforms, ", "))
 	}

@@ -18,7 +18,7 @@ func listCommand(b installenv.Build) *command.Command {
 		Name:    "ls",
 		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
 		Flags:   command.ListFlags(),
-		Run:     factory.Run(installenv.WithEnv(b, runList)),
+		Run:     factory.AdaptRun(installenv.WithEnv(b, runList)),
 	}
 }
 
@@ -31,7 +31,7 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		return fmt.Errorf("cannot list plugins: %w", err)
 	}
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, doc, doc.Plugins)
+		return command.PrintJSONList(c.Call, doc, doc.Plugins)
 	}
 
 	rows := [][]string{{"PATH", "STATE", "WHY"}}
@@ -43,7 +43,7 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		}
 	}
 
-	for _, p := range doc.Paths {
+	for _, p := range doc.SearchedPaths {
 		state := p.State
 		why := p.Why
 		switch p.State {
@@ -61,5 +61,5 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		rows = append(rows, []string{p.Path, state, why})
 	}
 
-	return c.Table(rows)
+	return c.PrintTable(rows)
 }

@@ -56,7 +56,7 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 
 	if os.Geteuid() != 0 {
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change plugins for all users").
-			WithHint("%s", c.RerunCommand(command.WithShellPrefix("sudo"), command.With(systemFlag)))
+			WithHint("%s", c.RerunCommand(command.WithShellPrefix("sudo"), command.WithFlag(systemFlag)))
 	}
 
 	self, err := os.Executable()
@@ -64,17 +64,17 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 
-	plugins := plugin.ForSystem(self, plugin.SystemDir)
-	plugins.Version = b.Version
+	plugins := plugin.SystemWideCatalog(self, plugin.SystemDir)
+	plugins.FleetVersion = b.Version
 	return plugins, nil
 }
 
 // pluginPath resolves a path or a plugin name to the plugin's executable.
-func pluginPath(e *installenv.Env, what string) (path string, found *plugin.Found, err error) {
+func pluginPath(e *installenv.Env, what string) (path string, found *plugin.Candidate, err error) {
 	if strings.ContainsRune(what, filepath.Separator) {
 		path, err = filepath.Abs(what)
 		return path, nil, err
 	}
-	f, err := e.Catalog.Lookup(what)
+	f, err := e.Catalog.LookupByAnyName(what)
 	return f.Path, &f, err
 }

@@ -15,7 +15,7 @@ type removeOptions struct {
 
 func removeCommand(b installenv.Build) *command.Command {
 	opts := new(removeOptions)
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:       "rm",
 		ArgsUsage:  "PLUGIN",
 		Summary:    "remove a vendor's plugin",
@@ -23,7 +23,7 @@ func removeCommand(b installenv.Build) *command.Command {
 		MaxArgs:    1,
 		Positional: []*string{&opts.plugin},
 		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
-		Run:        factory.Run(func(_ context.Context, c *factory.Call) error { return opts.run(b, c) }),
+		Run:        factory.AdaptRun(func(_ context.Context, c *factory.Call) error { return opts.run(b, c) }),
 	})
 }
 
@@ -32,5 +32,5 @@ func (opts *removeOptions) run(b installenv.Build, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	return plugins.Remove(opts.plugin)
+	return plugins.Uninstall(opts.plugin)
 }

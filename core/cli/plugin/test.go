@@ -49,7 +49,7 @@ provides, and receives the values of --transport-option.`,
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
 			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
 		}),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -80,7 +80,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	switch {
 	case o.Host != "":
 		doc, err = testOverSSH(ctx, e, path, o, options)
-	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
+	case o.Scope != "" || o.Confirm.TrustSource != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
 		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
 		doc, err = testLocally(ctx, e, path, options)
@@ -99,17 +99,17 @@ func testLocally(ctx context.Context, e *installenv.Env, path string, options ma
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
+	return e.Catalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
 }
 
 // testOverSSH tests a plugin on a machine over SSH.
 func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
-	h, err := factory.FindHost(ctx, e.Call, o.Host, o.SSH)
+	h, err := factory.ResolveHostArgument(ctx, e.Call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 
-	o.Host, o.SSH = h.Destination, h.Flags
+	o.Host, o.SSH = h.Destination, h.SSHFlags
 	in, err := e.Installer(nil, nil)
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -128,9 +128,9 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	}
 	defer t.Close()
 
-	return e.Catalog.Test(ctx, path, plugin.TestHost{
+	return e.Catalog.RunConformanceTests(ctx, path, plugin.TestHost{
 		Name: o.Host, Host: t.Host(), StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
-		PrepareService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
+		PrepareTestService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.ChooseScopeFor(ctx, m); err != nil {
 				return env, err
 			}
@@ -148,7 +148,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 			return env, err
 		},
 		CleanUp: t.Clean,
-		LogIn: func(ctx context.Context, d conformance.Dialer) error {
+		TrySSHLogin: func(ctx context.Context, d conformance.Dialer) error {
 			return t.TestTransport(ctx, d.Dial)
 		},
 	})
@@ -201,7 +201,7 @@ func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 	if failed > 0 {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
 	}
-	if doc.Host == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.Call.WantsJSON() {
+	if doc.HostName == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.Call.WantsJSON() {
 		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST",
 			command.Quote(e.Call.Arg(0)))
 	}

@@ -61,8 +61,8 @@ fleet follows the orders like fleet run, with the same output and exit codes.`,
 			windowFlag(&opts.window),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), checkWindow(opts.window)); err != nil {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.Group), checkWindow(opts.window)); err != nil {
 				return err
 			}
 			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o openReleases) error { return runBack(ctx, c.Call, o, opts) })

@@ -39,7 +39,7 @@ Variables and input are not written. This command requires a member with full ac
 			command.Bool(&opts.entries, "entries", "also write the per-machine files from --each, which often contain secrets"),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			name, version, named := strings.Cut(opts.version, "=")
 			if (named && version == "") || opts.dir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")

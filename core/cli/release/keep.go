@@ -32,7 +32,7 @@ If you do not trust the version, use fleet release back instead.`,
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runKeep(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
@@ -55,7 +55,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 			c.Notef("%s", printable.Verbatim(reason))
 		}
 
-		if err := c.RequireConsent(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
+		if err := c.ConfirmIfInteractive(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
 

@@ -53,7 +53,7 @@ A job without the team's key cannot tell which version is good. It sees only the
 each machine reported.`,
 		MaxArgs: -1,
 		Flags:   command.ListFlags(),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
 				snapshot, err := release.OpenForListing(ctx, client.Batches, c.Args...)
 				if err != nil {
@@ -76,7 +76,7 @@ func runLs(ctx context.Context, c *command.Call, o openReleases) error {
 	case err != nil:
 		return err
 	case c.WantsJSON():
-		return command.PrintList(c, listDoc{schemaReleases, list}, list)
+		return command.PrintJSONList(c, listDoc{schemaReleases, list}, list)
 	case len(list) == 0:
 		c.Notef("the team has no releases; publish one with: fleet run --release NAME=VERSION")
 		return nil
@@ -183,7 +183,7 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 
 	for _, g := range groupMachines(r) {
 		if withMachines {
-			lines = append(lines, r.Name+": "+g.description+": "+phrase.JoinNames(g.names))
+			lines = append(lines, r.Name+": "+g.description+": "+phrase.JoinNamesTruncated(g.names))
 		}
 	}
 
@@ -211,7 +211,7 @@ func versionsInUse(r planner.Summary) (lines []string) {
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(names)) {
-		lines = append(lines, phrase.Sanitize(r.Name+"="+version+" is on "+phrase.JoinNames(names[version])))
+		lines = append(lines, phrase.Sanitize(r.Name+"="+version+" is on "+phrase.JoinNamesTruncated(names[version])))
 	}
 	return lines
 }

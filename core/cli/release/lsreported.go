@@ -44,12 +44,12 @@ func lacksTeam(c *factory.Call, err error) bool {
 		return false
 	}
 	p, err := c.Factory.Plane()
-	return c.Factory.Identity.HasToken() || (err == nil && p.Login().HasLimitedKey())
+	return c.Factory.Identity.HasAutomationToken() || (err == nil && p.Login().HasLimitedKey())
 }
 
 // listReported prints the versions that machines have reported to the plane.
 func listReported(ctx context.Context, c *factory.Call) error {
-	p, client, err := c.Factory.Connect()
+	p, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func listReported(ctx context.Context, c *factory.Call) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintList(c.Call, reportedDoc{schemaReleases, list}, list)
+		return command.PrintJSONList(c.Call, reportedDoc{schemaReleases, list}, list)
 	}
 
 	table := &termtable.Grid{Header: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, TruncatableColumns: []int{0}}
@@ -82,7 +82,7 @@ func listReported(ctx context.Context, c *factory.Call) error {
 
 // groupByRelease groups the machines by the releases with these names, or by all releases if there are no names.
 func groupByRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease {
-	slices.SortFunc(machines, func(a, b wire.ReleaseMachine) int { return nameset.Compare(a.Name, b.Name) })
+	slices.SortFunc(machines, func(a, b wire.ReleaseMachine) int { return nameset.CompareNatural(a.Name, b.Name) })
 	having := map[string][]reportedMachine{}
 	for _, m := range machines {
 		for _, has := range m.HasReleases {

@@ -22,7 +22,7 @@ func (opts *planOptions) planFlags() command.Flags {
 		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 		releasecmd.YesFlag(&opts.yes),
 		command.Bool(&opts.Detach, "detach", "print the batch ID and do not wait"),
-		fanout.GroupFlag(&opts.Group),
+		fanout.GroupOutputFlag(&opts.Group),
 	}
 }
 

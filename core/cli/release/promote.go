@@ -55,8 +55,8 @@ with the same output and exit codes.`,
 			batchcmd.WithEachFlag(&opts.withEach),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			if err := cmp.Or(fanout.CheckGroup(c.Call, opts.Group), opts.pacing.Check()); err != nil {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.Group), opts.pacing.Check()); err != nil {
 				return err
 			}
 			name, version, _ := strings.Cut(opts.version, "=")

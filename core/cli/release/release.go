@@ -42,7 +42,7 @@ A machine refuses a version that was signed before its current one. It keeps its
 --verify script as a health check.
 
 A program named fleet-release on your PATH replaces this command.`,
-		Replaceable: true,
+		ExternalMayReplace: true,
 		Sub: []*command.Command{lsCommand(via), syncCommand(via), promoteCommand(via),
 			backCommand(via), getCommand(via), removeCommand(via), keepCommand(via)},
 	}
@@ -51,7 +51,7 @@ A program named fleet-release on your PATH replaces this command.`,
 // windowFlag returns the --window flag for a command whose orders otherwise use the window of their version or machine.
 func windowFlag(w *orderspec.Window) command.Flag {
 	return command.String(&w.Daily, "window", "",
-		"start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").SetAnywhere(&w.DailySet)
+		"start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").TrackSet(&w.DailySet)
 }
 
 func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.Work)) }

@@ -55,7 +55,7 @@ orders. Whatever the release installed stays on the machines. fleet does not wai
 		MaxArgs:    1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
@@ -67,7 +67,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 		return err
 	}
 
-	if err := c.RequireConsent(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
+	if err := c.ConfirmIfInteractive(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
 		return err
 	}
 
@@ -92,11 +92,11 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 	if c.WantsJSON() {
 		err = c.PrintJSON(newChangeDoc(sent.Version))
 	} else {
-		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(notified, "machine has", "machines have"))
+		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.CountWithNoun(notified, "machine has", "machines have"))
 	}
 
 	if missed > 0 {
-		return fault.New(fault.Partial, "partial", "%s no order to forget %s", phrase.Count(missed, "machine has", "machines have"), r.Name).
+		return fault.New(fault.Partial, "partial", "%s no order to forget %s", phrase.CountWithNoun(missed, "machine has", "machines have"), r.Name).
 			WithSteps(remedy.Fix("to try again", "release", "sync"))
 	}
 

@@ -24,7 +24,7 @@ func (o *selectOptions) flags() command.Flags {
 		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
 		command.Bool(&o.all, "all", "select all machines"),
 		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
-		command.Bool(new(bool), "ignore-missing", "accept labels that no machine has"), // fanout.CheckReleaseSelection reads it
+		command.Bool(new(bool), "ignore-missing", "accept labels that no machine has"), // fanout.CheckReleaseSelectorTypos reads it
 	}
 }
 
@@ -35,7 +35,7 @@ func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, c
 	if s == nil || err != nil {
 		return s, err
 	}
-	return s, fanout.CheckReleaseSelection(ctx, c, client.Client, *s.Filter())
+	return s, fanout.CheckReleaseSelectorTypos(ctx, c, client.Client, *s.Filter())
 }
 
 // selection returns nil if neither the flags nor the MACHINE arguments select anything.

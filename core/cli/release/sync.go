@@ -76,13 +76,13 @@ machine.`,
 			command.Bool(&opts.RetryFailed, "failed", "also retry failed orders"),
 			command.Bool(&opts.AcceptGap, "accept-gap", "continue without the versions that the depot has lost"),
 			command.Strings(&opts.again, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
-			command.String(&opts.each, "each", "", "first add the per-machine files in `DIR` that the release does not have").SetAnywhere(&opts.eachSet),
+			command.String(&opts.each, "each", "", "first add the per-machine files in `DIR` that the release does not have").TrackSet(&opts.eachSet),
 			windowFlag(&opts.Window),
 			releasecmd.YesFlag(&opts.yes),
 			batchcmd.WithEachFlag(&opts.WithEach),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			opts.Each = batch.EachDir(opts.each)
 			err := opts.parseAgain(c.Args)
 			if err != nil {

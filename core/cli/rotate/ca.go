@@ -38,7 +38,7 @@ pin; in a team, fleet team use does this. A job that keeps its state between run
 invitation before the next planed ca renew. If --timeout expires first, the exit code is 8.`,
 		Flags:   command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),
 	}
 }
 
@@ -49,7 +49,7 @@ func runCA(ctx context.Context, c *factory.Call, opts signedOptions) error {
 	if err := checkNewRoot(opts); err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ A drill never locks out a machine, so it is safe to run from cron. A second dril
 that is already running.`,
 		Flags: command.JSONFlags(true).
 			With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "stop the drill after at most `D`"), quietFlag(&opts.quiet)),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
 	}
 }
 
@@ -41,7 +41,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be greater than 0")
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -63,13 +63,13 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case len(r.Missed) > 0:
-		count := phrase.Count(len(r.Missed), "machine or other client", "machines or other clients")
+		count := phrase.CountWithNoun(len(r.Missed), "machine or other client", "machines or other clients")
 		exit := fault.Partial
 		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isNotPresent(s) }) {
 			exit = fault.NotYet
 		}
 		if exit == fault.NotYet && opts.quiet {
-			return &command.Exit{Status: exit}
+			return &command.SilentExit{Status: exit}
 		}
 		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.Missed)).
 			WithHint("a real rotation would wait for them, unless you skip them with --leave")

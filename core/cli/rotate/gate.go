@@ -46,7 +46,7 @@ the owner role, or an owner's token with the read and rotate scopes.`,
 			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are offline"),
 		),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
 	}
 }
 
@@ -58,7 +58,7 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 		return fault.Usagef("--leave-absent has no effect with --status or --abort")
 	}
 
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (m *skippingRotator) observe(ctx context.Context, r wire.MaterialRotation) 
 	}
 
 	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
-	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
+	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).ExitStatus == fault.Refused {
 		m.skipRefused = true
 		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)
 	}

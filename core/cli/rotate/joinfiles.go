@@ -26,9 +26,9 @@ func warnOfJoinFiles(
 		return staleimages.Files{}
 	}
 
-	files, err := staleimages.Find(ctx, factory.TeamSession(c, plane, ""), client)
+	files, err := staleimages.Find(ctx, factory.TeamDeps(c, plane, ""), client)
 	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
-	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
+	if f := fault.Of(err); f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialName(kind), err)
 	}
 
@@ -36,12 +36,12 @@ func warnOfJoinFiles(
 	if len(ended.Images) > 0 {
 		c.Notef(
 			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
-			materialName(kind), fanout.NamesWithCount(ended.Images))
+			materialName(kind), fanout.FoldedNamesWithCount(ended.Images))
 	}
 
 	if len(ended.Admissions) > 0 {
 		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\nafter the rotation, admit these machines again with --replace, which keeps their labels",
-			materialName(kind), fanout.NamesWithCount(ended.Admissions))
+			materialName(kind), fanout.FoldedNamesWithCount(ended.Admissions))
 	}
 
 	return files

@@ -72,10 +72,10 @@ func (l *failureLog) summary(err error, machines int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if errors.As(err, new(awayError)) {
-		return &command.Exit{Status: fault.NotYet}
+		return &command.SilentExit{Status: fault.NotYet}
 	}
 
-	exit, wordless := errors.AsType[*command.Exit](err)
+	exit, wordless := errors.AsType[*command.SilentExit](err)
 	if !wordless || (exit.Status != fault.Partial && len(l.lines) == 0) {
 		return err
 	}

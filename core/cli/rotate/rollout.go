@@ -42,7 +42,7 @@ func (o *rolloutOptions) flags() command.Flags {
 		command.Bool(&o.abort, "abort", "return to the previous version"),
 		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
 		quietFlag(&o.quiet),
-		command.Duration(&o.timeout, "timeout", defaultRolloutTimeout, "give up after `D`; 0 means no limit").SetAnywhere(&o.timeoutSet),
+		command.Duration(&o.timeout, "timeout", defaultRolloutTimeout, "give up after `D`; 0 means no limit").TrackSet(&o.timeoutSet),
 	}
 }
 
@@ -294,7 +294,7 @@ func watchRotation(
 			lastProblem = ""
 		case ctx.Err() != nil:
 			return r, context.Cause(ctx)
-		case fault.Of(err).Exit != fault.Unreachable && fault.Of(err).Code != wire.CodeBusy:
+		case fault.Of(err).ExitStatus != fault.Unreachable && fault.Of(err).Code != wire.CodeBusy:
 			return r, err
 		case err.Error() != lastProblem:
 			lastProblem = err.Error()

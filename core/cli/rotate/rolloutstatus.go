@@ -87,7 +87,7 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 			w.Printf(", last check %s", s.LastCheck.Display())
 		}
 		if s.Uses > 0 {
-			w.Printf(", %s of the version that is being replaced", phrase.Count(int(s.Uses), "use", "uses"))
+			w.Printf(", %s of the version that is being replaced", phrase.CountWithNoun(int(s.Uses), "use", "uses"))
 		}
 
 		if s.LeftBehind {
@@ -125,7 +125,7 @@ func stragglerName(s wire.RotationStraggler) string {
 	if s.Endpoint != "" {
 		return "unknown callers of " + phrase.Sanitize(s.Endpoint)
 	}
-	return phrase.MachineName(s.Name, s.Machine)
+	return phrase.MachineNameOrID(s.Name, s.Machine)
 }
 
 // materialName returns the display name of a shared setting, such as "gate token".

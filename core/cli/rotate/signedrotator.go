@@ -29,7 +29,7 @@ type signedOptions struct {
 
 func (o *signedOptions) flags(toUsage string) command.Flags {
 	return command.Flags{
-		command.String(&o.to, "to", "", toUsage).SetAnywhere(&o.toSet),
+		command.String(&o.to, "to", "", toUsage).TrackSet(&o.toSet),
 		command.Strings(&o.extraURLs, "also", "confirm that `URL` also belongs to this plane; may be given more than once"),
 		command.String(&o.key, "key", "", keyring.FlagUsage+" (default: your login key)"),
 	}.With(o.rolloutOptions.flags()...)
@@ -203,7 +203,7 @@ func (s *signedRotator) newRoot(ctx context.Context) (string, error) {
 		return root, err
 	}
 
-	b, err := textfile.ReadFile(to, 1<<20)
+	b, err := textfile.ReadDecoded(to, 1<<20)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the new root: %w", err)
 	}

@@ -52,7 +52,7 @@ func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value
 
 	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.key, b)
 	if f := fault.Of(err); f != nil {
-		return fault.New(f.Exit, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
+		return fault.New(f.ExitStatus, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}
 
 	req.Statement = string(b)
@@ -84,11 +84,11 @@ func (s *signedRotator) checkReported(st *wire.Statement, now time.Time) error {
 	}
 
 	var unknown []string
-	var also []command.Change
+	var also []command.RerunChange
 	for _, u := range st.Planes {
 		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.URL {
 			unknown = append(unknown, u)
-			also = append(also, command.WithAnother("also", u))
+			also = append(also, command.WithExtraFlagValue("also", u))
 		}
 	}
 

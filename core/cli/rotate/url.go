@@ -37,7 +37,7 @@ The depot keeps its URL. If it uses the old host name too, fleet prints the step
 a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
 		Flags:   command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
 		MaxArgs: -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runURL(ctx, c, opts) }),
 	}
 }
 
@@ -49,7 +49,7 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 	if err != nil {
 		return err
 	}
-	plane, client, err := c.Factory.Connect()
+	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

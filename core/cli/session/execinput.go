@@ -24,7 +24,7 @@ func readSharedInput(c *command.Call) ([]byte, error) {
 		c.Notef("fleet: type the input for all machines, then press Ctrl-D")
 	}
 
-	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
+	input, err := io.ReadAll(io.LimitReader(c.InterruptibleStdin(), maxSharedInput+1))
 	if err != nil && !stdio.IsEndOfInput(err) {
 		return nil, fmt.Errorf("cannot read standard input: %w", err)
 	}

@@ -23,7 +23,7 @@ type nameFlag struct {
 }
 
 func (n *nameFlag) flag(usage string) command.Flag {
-	return command.String(&n.value, "name", "", usage).SetAnywhere(&n.set)
+	return command.String(&n.value, "name", "", usage).TrackSet(&n.set)
 }
 
 func (n nameFlag) check() error {
@@ -139,7 +139,7 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 	}
 
 	c.Stderr.WithoutJSON().Printf("Which session? [1-%d] ", len(running))
-	line, _ := bufio.NewReader(c.Input()).ReadString('\n') // Ctrl-D is an empty answer
+	line, _ := bufio.NewReader(c.InterruptibleStdin()).ReadString('\n') // Ctrl-D is an empty answer
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

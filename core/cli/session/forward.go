@@ -71,9 +71,9 @@ browsers, are refused.`,
 		Positional: []*string{&opts.machine},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this workstation").Alias("R"),
-			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").SetAnywhere(&opts.sessionSet),
+			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").TrackSet(&opts.sessionSet),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runForward(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runForward(ctx, c, via, opts) }),
 	}
 }
 
@@ -330,7 +330,7 @@ func (f *forwarder) reportProblem(err error) {
 	}
 
 	f.lastProblem = message
-	if f.status != nil && (message == "" || reach.IsUnreachable(err)) {
+	if f.status != nil && (message == "" || reach.IsAgentUnreachable(err)) {
 		f.status.SetStatus(message)
 	} else if message != "" {
 		f.call.Notef("fleet: %s: %s", f.machineName, message)
@@ -361,7 +361,7 @@ func (f *forwarder) checkStillOpen(ctx context.Context, session string) error {
 	}
 
 	switch {
-	case err != nil && (agentclient.IsLoginRefused(err) || fault.Of(err).Exit == fault.HostKey):
+	case err != nil && (agentclient.IsLoginRefused(err) || fault.Of(err).ExitStatus == fault.HostKey):
 		return err
 	case f.status == nil:
 	case err != nil:

@@ -39,7 +39,7 @@ func TestParseForward(t *testing.T) {
 		"1:localhost:", "1:localhost:/x", "example.org:1:2", "1:../x", ":1:2", "127.0.0.1:+1:2"} {
 		if got, err := parseForward(word); err == nil {
 			t.Errorf("%q was taken as %+v", word, got)
-		} else if fault.Of(err).Exit != fault.Usage {
+		} else if fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%q: parseForward(word): got %v, want exit fault.Usage", word, err)
 		}
 	}

@@ -37,7 +37,7 @@ const (
 
 // readCallerToken reads the token that protects the port from standard input, and returns its digest.
 func readCallerToken(c *command.Call) (secret.Digest, error) {
-	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Input()), maxCallerToken+2)).ReadBytes('\n')
+	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.InterruptibleStdin()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return secret.Digest{}, fault.Usagef("cannot read the token: %w", err)
@@ -87,7 +87,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.FromString(t).Digest(), p.tokenDigest) < 0 || !ok || !loopback.Admit(r) {
+			if secret.Match(secret.FromString(t).Digest(), p.tokenDigest) < 0 || !ok || !loopback.AdmitIfLocal(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
 				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)
@@ -96,7 +96,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 			proxy.ServeHTTP(w, r)
 		})}
 
-	loopback.Configure(srv)
+	loopback.ConfigureServer(srv)
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
 
@@ -135,7 +135,7 @@ func (g *limitedListener) acquireSlot() bool {
 		case g.slots <- struct{}{}:
 			return true
 		default:
-			if !g.unauthenticated.MakeRoom() {
+			if !g.unauthenticated.CloseOldest() {
 				return false
 			}
 		}

@@ -38,9 +38,9 @@ func killCommand(via reach.Reach) *command.Command {
 		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.session},
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s").SetAnywhere(&opts.signalSet),
+			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s").TrackSet(&opts.signalSet),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runKill(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runKill(ctx, c, via, opts) }),
 	}
 }
 

@@ -28,7 +28,7 @@ type logsOptions struct {
 	uploaded     bool
 }
 
-var logsSpec = fanout.Spec{Verb: "show its log", ReadOnly: true, NeedsLink: true, StreamsOutput: true}
+var logsSpec = fanout.CommandSpec{DryRunVerb: "show its log", ReadOnly: true, NeedsSSHLink: true, StreamsOutput: true}
 
 func logsCommand(via reach.Reach) *command.Command {
 	var opts logsOptions
@@ -44,16 +44,16 @@ func logsCommand(via reach.Reach) *command.Command {
 		MaxArgs: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail").SetAnywhere(&opts.linesSet),
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail").TrackSet(&opts.linesSet),
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
 			command.Duration(&opts.timeout, "timeout", planeops.DefaultAnswerTimeout,
-				"with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
+				"with --wait, give up on a machine after `D`; 0 means no limit").TrackSetOutsideConfig(&opts.timeoutGiven),
 			command.Bool(&opts.uploaded, "uploaded", "print the machine's most recently uploaded log"),
 		}.With(logsSpec.Flags()...),
-		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
 	}
 }
 
@@ -88,7 +88,7 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 		return logsAtPlane(ctx, c, opts)
 	}
 
-	selection, err := logsSpec.Parse(c.Call)
+	selection, err := logsSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	show := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return logOverSSH(ctx, one, via, opts)
 	}
-	return selection.Each(ctx, c, machines, show, nil)
+	return selection.RunEach(ctx, c, machines, show, nil)
 }
 
 func logOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
@@ -117,40 +117,40 @@ func logOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, o
 	}
 	defer agent.Close()
 	if opts.follow {
-		err = agent.FollowLogs(ctx, opts.lines, agent.ReportConnection, logOutput(one))
+		err = agent.FollowLogs(ctx, opts.lines, agent.PrintConnectionNotice, logOutput(one))
 	} else {
 		err = agent.Logs(ctx, opts.lines, logOutput(one))
 	}
-	return fanout.Outcome{Printed: true}, err
+	return fanout.Outcome{AlreadyPrinted: true}, err
 }
 
 // logOutput returns the writer for the lines of a log. It escapes control characters, because the
 // log contains text from the plane and from plugins.
 func logOutput(one *fanout.MachineCall) io.Writer {
 	if one.JSONLines {
-		return one.Out
+		return one.RawOut
 	}
-	return printable.NewWriter(one.Out)
+	return printable.NewWriter(one.RawOut)
 }
 
 // logsAtPlane implements fleet logs --request and fleet logs --uploaded.
 func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
-	spec := fanout.Spec{Verb: "show its uploaded log", ReadOnly: true, StreamsOutput: true}
+	spec := fanout.CommandSpec{DryRunVerb: "show its uploaded log", ReadOnly: true, StreamsOutput: true}
 	if opts.request {
-		spec = fanout.Spec{Verb: "ask for its log", StreamsOutput: opts.wait, WaitsForMachines: true}
+		spec = fanout.CommandSpec{DryRunVerb: "ask for its log", StreamsOutput: opts.wait, WaitsForMachines: true}
 	}
 
-	selection, err := spec.Parse(c.Call)
+	selection, err := spec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
 
-	_, plane, err := c.Factory.Connect()
+	_, plane, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(plane))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(plane))
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 		return showUploaded(ctx, one, plane, opts)
 	}
 
-	return selection.Each(ctx, c, machines, show, nil)
+	return selection.RunEach(ctx, c, machines, show, nil)
 }
 
 func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
@@ -177,7 +177,7 @@ func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient
 
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
-		return fanout.Outcome{Document: m, Description: "requested", PrintText: func(c *command.Call) error {
+		return fanout.Outcome{JSONDocument: m, Description: "requested", PrintText: func(c *command.Call) error {
 			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.DisplayName()))
 			return nil
@@ -198,7 +198,7 @@ func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.C
 	asked := m.Requests.Logs
 	name := command.Quote(one.DisplayName())
 	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.DisplayName()).
-		WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.DisplayName())))
+		WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName())))
 	if asked == nil {
 		return log, lost
 	}
@@ -225,7 +225,7 @@ func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.C
 	}
 
 	err = planeops.AwaitAnswer(ctx, one, m, limit, func(wire.Machine) bool { return arrived }, fetch)
-	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
+	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotYet {
 		err = f.WithHint("the request stays open; to read the log later, run fleet logs %s --uploaded", name)
 	}
 
@@ -246,7 +246,7 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
 		}
-		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceSelection(one.DisplayName()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
+		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName()), command.WithoutFlags("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -270,5 +270,5 @@ func printLog(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, err
 		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLogBytes>>10)
 	}
 	_, err := logOutput(one).Write(text)
-	return fanout.Outcome{Printed: true}, err
+	return fanout.Outcome{AlreadyPrinted: true}, err
 }

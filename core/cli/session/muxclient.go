@@ -11,7 +11,7 @@ import (
 // descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
 func (opts *execOptions) canRunInMux(c *command.Call) bool {
 	for _, name := range opts.variables.Files {
-		if name != "" && !reach.IsSameForAllProcesses(c.ResolvePath(name)) {
+		if name != "" && !reach.IsProcessIndependentFile(c.ResolvePath(name)) {
 			return false
 		}
 	}
@@ -25,14 +25,14 @@ func reportToClient(client reach.MuxClient, local *agentclient.Attachment) {
 	local.Flush = client.Flush
 	if noteSkip := local.OnOutputSkipped; noteSkip != nil {
 		local.OnOutputSkipped = func(from, to int64) {
-			client.ReportGap(to - from)
+			client.ReportOutputGap(to - from)
 			noteSkip(from, to)
 		}
 	}
 
 	noteLoss := local.OnOutputLost
 	local.OnOutputLost = func(from, to int64) {
-		client.ReportGap(to - from)
+		client.ReportOutputGap(to - from)
 		noteLoss(from, to)
 	}
 }

@@ -56,30 +56,30 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 	}
 
 	if exit := session.Exit; exit != nil && exit.Error != "" { // the program did not start
-		outcome, err := fanout.ExitOutcome(attach.ExplainExit(r.agent, &frame.ExitStatus{SessionExit: *exit}))
-		outcome.Document = session
+		outcome, err := fanout.OutcomeFromExitError(attach.ExitToError(r.agent, &frame.ExitStatus{SessionExit: *exit}))
+		outcome.JSONDocument = session
 		return outcome, err
 	}
 
-	return fanout.Outcome{Document: session, Description: session.ID, PrintText: printID}, nil
+	return fanout.Outcome{JSONDocument: session, Description: session.ID, PrintText: printID}, nil
 }
 
 // run connects the person's streams and signals to the session, and waits for its end. An exit code other than 0 is
-// returned as a *command.Exit.
+// returned as a *command.SilentExit.
 func (r *remoteCommand) run(ctx context.Context) error {
-	streams := attach.Streams{
-		SessionID:      &r.request.ID,
-		ForwardInput:   r.request.Stdin,
-		HasPTY:         r.request.PTY != nil,
-		ForwardSignals: true,
-		HangUpOnExit:   r.request.HangUp,
-		SSHAgent:       r.sshAgent.forward,
-		SessionName:    r.request.Name,
-		DetachKey:      r.detachKey,
+	streams := attach.Options{
+		SessionID:        &r.request.ID,
+		ForwardInput:     r.request.Stdin,
+		HasPTY:           r.request.PTY != nil,
+		ForwardSignals:   true,
+		HangUpOnExit:     r.request.HangUp,
+		ForwardsSSHAgent: r.sshAgent.forward,
+		SessionName:      r.request.Name,
+		DetachKey:        r.detachKey,
 	}
 
 	if r.muxClient != nil {
-		streams.MuxClient = r.muxClient.ClientStreams()
+		streams.MuxClientStreams = r.muxClient.ClientStreams()
 	}
 	if r.timeout > 0 {
 		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)

@@ -28,7 +28,7 @@ type sessionsOptions struct {
 	since   string
 }
 
-var sessionsSpec = fanout.Spec{Verb: "list its sessions", ReadOnly: true, NeedsLink: true, LoginOptional: true, RelaysSmallSelection: true}
+var sessionsSpec = fanout.CommandSpec{DryRunVerb: "list its sessions", ReadOnly: true, NeedsSSHLink: true, LoginOptional: true, RelaysSmallSelection: true}
 
 func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions
@@ -57,8 +57,8 @@ field. --jsonl prints each machine's sessions, one per line, followed by its res
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
 			command.String(&opts.since, "since", "", "list who did what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
-		Mux: command.Mux{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
+		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
+		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
 	}
 }
 
@@ -67,7 +67,7 @@ func (opts *sessionsOptions) canRunInMux(c *command.Call) bool {
 }
 
 func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts sessionsOptions) error {
-	selection, err := sessionsSpec.Parse(c.Call)
+	selection, err := sessionsSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		table = func([]fanout.Success) error { return early.finish(c.Call) }
 	}
 
-	return selection.Each(ctx, c, machines, list, table)
+	return selection.RunEach(ctx, c, machines, list, table)
 }
 
 func (opts *sessionsOptions) showsOverview(c *command.Call) bool {
@@ -119,8 +119,8 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	defer agent.Close()
 
 	if opts.watch {
-		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.ReportConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
-		return fanout.Outcome{Printed: true}, err
+		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.PrintConnectionNotice, changePrinter(one.Call.Call, one.Machine, opts.running))
+		return fanout.Outcome{AlreadyPrinted: true}, err
 	}
 
 	list, err := agent.Sessions(ctx)
@@ -138,10 +138,10 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 				return fanout.Outcome{}, err
 			}
 		}
-		return fanout.Outcome{Printed: true}, nil
+		return fanout.Outcome{AlreadyPrinted: true}, nil
 	}
 
-	outcome := fanout.Outcome{Document: list}
+	outcome := fanout.Outcome{JSONDocument: list}
 	outcome.PrintText = func(c *command.Call) error {
 		return opts.print(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
@@ -163,7 +163,7 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many 
 	}
 
 	for _, d := range done {
-		list, ok := d.Document.(*wire.Sessions)
+		list, ok := d.JSONDocument.(*wire.Sessions)
 		if !ok {
 			continue
 		}
@@ -243,7 +243,7 @@ func commandSuffix(s wire.Session) (text string) {
 func sessionCommand(s wire.Session) string {
 	argv := s.Argv
 	if len(argv) == 0 {
-		return printable.Truncate(s.Argv0, 28)
+		return printable.EscapeAndTruncate(s.Argv0, 28)
 	}
 	if isRelay(s) {
 		return wire.RelayVerb
@@ -310,7 +310,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 // checkAllRunConcurrently checks that all selected machines can run at once under --parallel. Commands that run until
 // interrupted need this check, because queued machines would never start.
 func checkAllRunConcurrently(selection *fanout.Selection, what string, machines []lookup.Machine) error {
-	if selection.IsList() && !selection.DryRun && len(machines) > selection.Parallel {
+	if selection.PrintsList() && !selection.DryRun && len(machines) > selection.Parallel {
 		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))
 	}

@@ -40,7 +40,7 @@ func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
 
 // flush prints the waiting machines. The caller holds the mutex.
 func (e *incrementalOverview) flush(c *command.Call) {
-	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.CompareNatural(a.Name, b.Name) })
 	if e.err == nil {
 		e.err = e.table.print(c, e.unprinted)
 	}

@@ -20,7 +20,7 @@ func TestOverviewDoesNotWaitForSlowMachine(t *testing.T) {
 		responds := func(name string) {
 			var done fanout.Success
 			done.Name = name
-			done.Document = &wire.Sessions{Sessions: []wire.Session{{ID: "s_" + name}}}
+			done.JSONDocument = &wire.Sessions{Sessions: []wire.Session{{ID: "s_" + name}}}
 			early.add(c, done)
 		}
 		wantRows := func(want string) {

@@ -37,7 +37,7 @@ func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, sel
 		return listActivities(ctx, one, via, since)
 	}
 	table := func(done []fanout.Success) error { return printActivities(c.Call, done, since) }
-	return selection.Each(ctx, c, machines, list, table)
+	return selection.RunEach(ctx, c, machines, list, table)
 }
 
 func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reach, since time.Time) (fanout.Outcome, error) {
@@ -59,10 +59,10 @@ func listActivities(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 				return fanout.Outcome{}, err
 			}
 		}
-		return fanout.Outcome{Printed: true}, nil
+		return fanout.Outcome{AlreadyPrinted: true}, nil
 	}
 
-	outcome := fanout.Outcome{Document: list}
+	outcome := fanout.Outcome{JSONDocument: list}
 	outcome.PrintText = func(c *command.Call) error {
 		return printActivities(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, since)
 	}
@@ -74,7 +74,7 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 	g := &termtable.Grid{Header: []string{"NAME", "TIME", "PERSON", "KIND", "ID", "RESULT", "COMMAND"}, TruncatableColumns: []int{0, 2, 6}, OptionalColumns: []int{4}}
 	shortest := ""
 	for _, d := range done {
-		list, ok := d.Document.(*wire.Activities)
+		list, ok := d.JSONDocument.(*wire.Activities)
 		if !ok {
 			continue
 		}

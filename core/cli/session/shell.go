@@ -19,7 +19,7 @@ type shellOptions struct {
 	sshAgent  sshAgentFlag
 	name      nameFlag
 	detachKey attach.DetachKey
-	workDir   reach.WorkDir
+	workDir   reach.WorkDirFlags
 }
 
 func shellCommand(via reach.Reach) *command.Command {
@@ -38,7 +38,7 @@ func shellCommand(via reach.Reach) *command.Command {
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
 		}.With(opts.workDir.Flags()...),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runShell(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runShell(ctx, c, via, opts) }),
 	}
 }
 
@@ -77,7 +77,7 @@ func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, o
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
 
-	streams := attach.Streams{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, SSHAgent: opts.sshAgent.forward}
+	streams := attach.Options{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, ForwardsSSHAgent: opts.sshAgent.forward}
 	streams.SessionName = opts.name.value
 	streams.DetachKey = opts.detachKey
 	return attach.Run(ctx, agent, streams, shell.streamIO)
@@ -101,7 +101,7 @@ func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Sessio
 	one := s.agent.MachineCall
 	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
 		previous.Name, command.Quote("fleet", "attach", "--text", one.DisplayName(), previous.ID))
-	if previous.Workspace == "" || s.opts.workDir != (reach.WorkDir{}) {
+	if previous.Workspace == "" || s.opts.workDir != (reach.WorkDirFlags{}) {
 		return
 	}
 
@@ -133,7 +133,7 @@ func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment)
 	}
 	defer stopSSHAgent()
 
-	ctx = reach.WithPrepareOutput(ctx, one.Call.Call, one, request.Workspace)
+	ctx = reach.WithPrepareScriptOutput(ctx, one.Call.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.hasTerminal {
 		return exit, err

@@ -60,9 +60,9 @@ command, including one that grants it full access.
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags: signersFlags(
-			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
+			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").TrackSet(&opts.keyFileSet),
 		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -191,7 +191,7 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	var b []byte
 	var err error
 	if file == "-" {
-		b, err = io.ReadAll(io.LimitReader(c.Input(), keyring.MaxFile+1))
+		b, err = io.ReadAll(io.LimitReader(c.InterruptibleStdin(), keyring.MaxFile+1))
 	} else {
 		b, err = artifact.ReadFile(file, keyring.MaxFile)
 	}

@@ -48,7 +48,7 @@ type listOptions struct {
 	reported bool
 }
 
-var signersListSpec = fanout.Spec{Verb: "list its signers", ReadOnly: true}
+var signersListSpec = fanout.CommandSpec{DryRunVerb: "list its signers", ReadOnly: true}
 
 func listCommand(b installenv.Build) *command.Command {
 	opts := new(listOptions)
@@ -63,7 +63,7 @@ the plane.`,
 		MaxArgs: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -76,7 +76,7 @@ type signersLister struct {
 }
 
 func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	sel, err := signersListSpec.Parse(c.Call)
+	sel, err := signersListSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	machines, err := sel.Machines(ctx, c, fanout.FindLinked)
+	machines, err := sel.ResolveMachines(ctx, c, fanout.ResolveMachine)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		}
 	}
 
-	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Success) error { return printSigners(c.Call, done, true) })
+	return sel.RunEach(ctx, c, machines, lister.list, func(done []fanout.Success) error { return printSigners(c.Call, done, true) })
 }
 
 func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
@@ -124,7 +124,7 @@ func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.
 		}
 	}
 
-	what := fanout.Outcome{Document: doc}
+	what := fanout.Outcome{JSONDocument: doc}
 	what.PrintText = func(c *command.Call) error {
 		return printSigners(c, []fanout.Success{{Machine: o.Machine, Outcome: what}}, false)
 	}
@@ -146,7 +146,7 @@ func (l signersLister) read(ctx context.Context, o *fanout.MachineCall) (signers
 		return doc, nil
 	}
 
-	if exit := fault.Of(err).Exit; exit != fault.Unreachable && exit != fault.NeedPerson {
+	if exit := fault.Of(err).ExitStatus; exit != fault.Unreachable && exit != fault.NeedPerson {
 		return signersDoc{}, err
 	}
 
@@ -235,7 +235,7 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 	}
 
 	for _, d := range done {
-		doc, _ := d.Document.(signersDoc)
+		doc, _ := d.JSONDocument.(signersDoc)
 		switch {
 		case doc.AgeS == nil:
 			c.Notef("%s has never reported its signers", d.DisplayName())
@@ -269,7 +269,7 @@ func (d signersDoc) describeAge() string {
 	if !d.Reported {
 		return "now"
 	}
-	return phrase.Age(d.AgeS) + " ago"
+	return phrase.AgeFromSeconds(d.AgeS) + " ago"
 }
 
 func (s listedSigner) describeRights() string {

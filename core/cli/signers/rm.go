@@ -33,7 +33,7 @@ func removeCommand(b installenv.Build) *command.Command {
 		MaxArgs: -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).
 			With(opts.orOrder.Flags()...),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -43,7 +43,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 
 	for i, k := range opts.fingerprints {
-		if err := hostkey.CheckFingerprint(k); err != nil {
+		if err := hostkey.CheckFingerprintSyntax(k); err != nil {
 			return fault.Usagef("--key: %s", err)
 		}
 		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
@@ -59,7 +59,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumber: agentmaint.ChangeNumberFlag(), manyMachines: sel.IsList()}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumber: agentmaint.ChangeNumberFlag(), manyMachines: sel.PrintsList()}
 	return opts.orOrder.Run(ctx, c, sel, removal)
 }
 

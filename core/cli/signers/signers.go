@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/remote/fanout"
 )
 
-var signersSpec = fanout.Spec{Verb: "read or change its signers", NeedsLink: true, NeedsPlane: true}
+var signersSpec = fanout.CommandSpec{DryRunVerb: "read or change its signers", NeedsSSHLink: true, NoOfflineSelection: true}
 
 // Command returns fleet signers.
 func Command(b installenv.Build) *command.Command {

@@ -43,7 +43,7 @@ The exit codes are the same as for fleet team sync.`,
 			command.String(&opts.invitePath, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
 			keyring.SignKeyFlag(&opts.sync.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.WithEnv(b, opts.run)),
+		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -64,7 +64,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := addKeyAtPlane(ctx, c, key); err != nil {
 		return err
 	}
-	if err := team.AddOwnKey(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey), key); err != nil {
+	if err := team.AddOwnKey(ctx, factory.TeamDeps(c, p, opts.sync.OrOrder.SignKey), key); err != nil {
 		return err
 	}
 
@@ -83,7 +83,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 }
 
 func readOneKey(c *command.Call, file string) (wire.Signer, error) {
-	keys, err := keyring.ReadKeyFile(c, "FILE", file)
+	keys, err := keyring.ReadPublicKeys(c, "FILE", file)
 	if err != nil {
 		return wire.Signer{}, err
 	}
@@ -116,7 +116,7 @@ func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Cal
 		file.printUsage(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
-		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithValue("invite", team.UnusedInviteFileName("laptop"))))
+		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithFlagValue("invite", team.UnusedInviteFileName("laptop"))))
 	default:
 		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.ConfirmationFlag())
 	}
@@ -126,7 +126,7 @@ func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Cal
 
 // addKeyAtPlane adds a key to the user's account, unless it is there already.
 func addKeyAtPlane(ctx context.Context, c *factory.Call, key wire.Signer) error {
-	p, client, err := c.Factory.Connect()
+	p, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	}
 
 	fetchAdmittedKeys(ctx, c, p)
-	if err := team.Save(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey)); err != nil {
+	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.sync.OrOrder.SignKey)); err != nil {
 		return nil, err
 	}
 
@@ -148,7 +148,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 			)
 	}
 
-	keys, err := opts.narrowing.UpdateExpiry(own, time.Now())
+	keys, err := opts.narrowing.UpdateExpiringKeys(own, time.Now())
 	if err == nil && len(keys) == 0 {
 		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
 	}
@@ -163,9 +163,9 @@ func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *loc
 	if !p.Team().Mode().IsUpgraded() || (opts.invitePath != "" && !demote) { // the invitation does the rest
 		return nil
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
-	return team.UpdatePlaneAccess(ctx, factory.TeamSession(c, p, ""), client, opts.Name, demote)
+	return team.UpdatePlaneAccess(ctx, factory.TeamDeps(c, p, ""), client, opts.Name, demote)
 }

@@ -65,7 +65,7 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 		_, err := d.Get(probe, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput})
 		return errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
 	}
-	failedOnce := errors.Is(f.ExchangeError(), depot.ErrUnreachable) || probeFails()
+	failedOnce := errors.Is(f.LastTeamSyncError(), depot.ErrUnreachable) || probeFails()
 	return failedOnce && probeFails()
 }
 
@@ -138,7 +138,7 @@ func (r keyRestriction) cancelOrders(ctx context.Context) (work authoredWork, er
 		isSame := func(other wire.OrderRecord) bool { return other.Machine == o.Machine && other.ID == o.ID }
 		if !slices.ContainsFunc(work.waiting, isSame) && !isAllowed(o) {
 			r.call.Notef("fleet: warning: cannot tell which of %s's keys signed a waiting order; to cancel it: fleet order cancel %s",
-				r.Name, command.Quote(phrase.OrderName(o)))
+				r.Name, command.Quote(phrase.QualifiedOrderID(o)))
 		}
 	}
 
@@ -197,7 +197,7 @@ func (r keyRestriction) sendList(ctx context.Context) {
 		return
 	}
 
-	if _, isReported := errors.AsType[*command.Exit](err); !isReported {
+	if _, isReported := errors.AsType[*command.SilentExit](err); !isReported {
 		r.call.Notef("fleet: warning: %s", fault.Of(err).Msg)
 	}
 	r.warnOfUnsentList()

@@ -32,7 +32,7 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 	case wire.IsFingerprint(opts.keyFile):
 		named = []wire.Signer{{Fingerprint: strings.TrimSuffix(opts.keyFile, "=")}}
 	case opts.keyFile != "":
-		if named, err = keyring.ReadKeyFile(c.Call, "--key", opts.keyFile); err != nil {
+		if named, err = keyring.ReadPublicKeys(c.Call, "--key", opts.keyFile); err != nil {
 			return nil, err
 		}
 	}
@@ -126,5 +126,5 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
 
-	return c.RequireConsent(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
+	return c.ConfirmIfInteractive(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
 }

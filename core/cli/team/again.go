@@ -10,7 +10,7 @@ import (
 // withRerunCommand gives a step the result of command.Call.RerunCommand. A description goes into the step's text, because scripts
 // run the step's command.
 func withRerunCommand(step remedy.Step, again string) remedy.Step {
-	if strings.HasPrefix(again, command.SameCommand) {
+	if strings.HasPrefix(again, command.SameCommandPhrase) {
 		step.Text += ": " + again
 		return step
 	}

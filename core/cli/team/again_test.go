@@ -8,7 +8,7 @@ import (
 )
 
 func TestStepHasNoDescriptionAsItsCommand(t *testing.T) {
-	for again, want := range map[string]string{"fleet team allow --yes": "fleet team allow --yes", command.SameCommand + ", with --yes": ""} {
+	for again, want := range map[string]string{"fleet team allow --yes": "fleet team allow --yes", command.SameCommandPhrase + ", with --yes": ""} {
 		if step := withRerunCommand(remedy.Fix("to continue"), again); step.Command != want || step.Sentence() != "to continue: "+again {
 			t.Errorf("%s: got %+v", again, step)
 		}

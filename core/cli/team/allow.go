@@ -31,7 +31,7 @@ transport option changes. The same applies to a link with an unusual directory, 
 runs the agentd in that directory. Orders work without a link.`,
 		MaxArgs: -1,
 		Flags:   command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
-		Run:     factory.Run(opts.run),
+		Run:     factory.AdaptRun(opts.run),
 	}
 }
 
@@ -67,7 +67,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = c.Factory.UpdateTeamChoice(p, p.Team(), func(choice *localstate.TeamSettings) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = c.Factory.UpdateTeamSettings(p, p.Team(), func(choice *localstate.TeamSettings) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for confirmation").WithSteps(withRerunCommand(remedy.Fix("to allow these commands"), c.RerunCommand(command.With("yes"))))
+		return fault.Usagef("cannot prompt for confirmation").WithSteps(withRerunCommand(remedy.Fix("to allow these commands"), c.RerunCommand(command.WithFlag("yes"))))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

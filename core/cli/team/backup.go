@@ -15,7 +15,7 @@ type backupOptions struct {
 
 func backupCommand() *command.Command {
 	opts := new(backupOptions)
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:    "backup",
 		Summary: "back up the team's key in the depot, or turn that backup off",
 		Help: `While you are the only administrator, the built-in depot keeps a copy of the team's key,
@@ -31,7 +31,7 @@ The backup requires an Ed25519 or RSA key whose private key file you have. With 
 add a second administrator instead.`,
 		Flags:          command.Flags{command.Bool(&opts.off, "off", "remove the backup, and do not create new ones")},
 		SkipsSlowSetup: true, // a fetch before --off would store a backup
-		Run:            factory.Run(opts.run),
+		Run:            factory.AdaptRun(opts.run),
 	})
 }
 
@@ -41,7 +41,7 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	session := factory.TeamSession(c, p, "")
+	session := factory.TeamDeps(c, p, "")
 	if !opts.off {
 		if err := p.Team().Mode().RequireUpgraded("a key backup"); err != nil {
 			return err

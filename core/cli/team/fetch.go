@@ -39,7 +39,7 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, sig
 		return ctx.Err()
 	}
 
-	editor, err := team.OpenEditor(ctx, factory.TeamSession(e.Call, p, signKey))
+	editor, err := team.OpenEditor(ctx, factory.TeamDeps(e.Call, p, signKey))
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 		return err
 	}
 
-	key := factory.TeamSession(f.env.Call, f.plane, signKey).Key
+	key := factory.TeamDeps(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
 
 	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) {
@@ -106,7 +106,7 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 
 	ids := make([]string, len(links))
 	for i, link := range links {
-		ids[i] = link.Machine
+		ids[i] = link.MachineID
 	}
 
 	reports, err := agentmaint.ReportedSigners(ctx, f.env.Call, ids)
@@ -121,10 +121,10 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 
 	asked := 0
 	for _, link := range links {
-		report := reports[link.Machine].Team
+		report := reports[link.MachineID].Team
 		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.TeamDigest()) && f.isMissingList(teamlist.Digest(report.ListDigest)) {
 			asked++
-			f.noteFailure(link.Name, f.keepNewLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
+			f.noteFailure(link.MachineName, f.keepNewLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}
 	}
 

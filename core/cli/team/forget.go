@@ -26,7 +26,7 @@ type forgetOptions struct {
 
 func forgetCommand() *command.Command {
 	opts := new(forgetOptions)
-	return command.WithJSONResult(&command.Command{
+	return command.WithJSONDone(&command.Command{
 		Name:       "forget",
 		SkipsSetup: true,
 		ArgsUsage:  "[DIR]",
@@ -46,7 +46,7 @@ everything that this workstation received after that time.`,
 			command.Bool(&opts.discard, "discard", "also discard changes that have not been uploaded to the depot"),
 			command.String(&opts.since, "since", "", "with --keep-machines, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
-		Run: factory.Run(opts.run),
+		Run: factory.AdaptRun(opts.run),
 	})
 }
 
@@ -62,7 +62,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	globals := cmdflags.GlobalsOf(c.Call)
-	dir, err := dirToForget(c, cmp.Or(c.Arg(0), globals.Team))
+	dir, err := dirToForget(c, cmp.Or(c.Arg(0), globals.TeamDir))
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func rollBackPlanes(ctx context.Context, c *factory.Call, v *teamdir.View, plane
 // dirToForget returns the directory that the user has typed, or else that of the current plane's team.
 func dirToForget(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
-		return cmdflags.TeamDir(c.Call, typed)
+		return cmdflags.AbsTeamDir(c.Call, typed)
 	}
 
 	var choice localstate.TeamSettings

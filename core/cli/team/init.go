@@ -37,23 +37,23 @@ a bucket or have no depot, share it through git. Add colleagues with fleet team 
 			command.Bool(&opts.noKeyBackup, "no-key-backup", "do not back up the team's key (see fleet team backup)"),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(opts.run),
+		Run: factory.AdaptRun(opts.run),
 	}
 }
 
 func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
-	dir, err := cmdflags.TeamDir(c.Call, opts.dir)
+	dir, err := cmdflags.AbsTeamDir(c.Call, opts.dir)
 	if err != nil {
 		return err
 	}
 
 	f := c.Factory
-	p, err := f.Selection().Open(ctx, f.Dirs)
+	p, err := f.PlaneSelection().Open(ctx, f.Dirs)
 	if err != nil {
 		return err
 	}
 
-	session := factory.TeamSession(c, p, opts.signKey)
+	session := factory.TeamDeps(c, p, opts.signKey)
 	session.PrefersGit = opts.git
 	session.NoKeyBackup = opts.noKeyBackup
 	if err := team.Init(ctx, session, dir); err != nil {

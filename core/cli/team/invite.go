@@ -41,11 +41,11 @@ func checkInvitePath(path string) error {
 
 // writeWithAccess gives the member a login at the plane, and then writes the invitation.
 func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
-	atPlane, err := team.GrantPlaneAccess(ctx, factory.TeamSession(c, p, ""), client, f.member)
+	atPlane, err := team.GrantPlaneAccess(ctx, factory.TeamDeps(c, p, ""), client, f.member)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 		fingerprints = append(fingerprints, key.Fingerprint)
 	}
 
-	if f.content, err = team.Invite(ctx, factory.TeamSession(c, p, f.signKey), f.member, fingerprints); err != nil {
+	if f.content, err = team.Invite(ctx, factory.TeamDeps(c, p, f.signKey), f.member, fingerprints); err != nil {
 		return err
 	}
 	if err := tryUploadChanges(ctx, c, p); err != nil {

@@ -33,7 +33,7 @@ After a merge, fleet runs fleet team sync on all machines and exits with its exi
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
+		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
 }
 
@@ -55,10 +55,10 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 					remedy.Fix("to keep this workstation's side, run", "team", "merge", "--yes"),
 				)
 		}
-		return c.RequireConsent(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
+		return c.ConfirmIfInteractive(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
 
-	merged, err := team.Merge(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), agree)
+	merged, err := team.Merge(ctx, factory.TeamDeps(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err
 	}

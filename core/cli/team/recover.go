@@ -47,13 +47,13 @@ If the team has another administrator, ask them for an invitation instead.`,
 			command.String(&opts.id, "id", "", "the team's `ID`, if you have several teams in the depot"),
 		),
 		SkipsSetup: true,
-		Run:        factory.Run(opts.run),
+		Run:        factory.AdaptRun(opts.run),
 	}
 }
 
 func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	f := c.Factory
-	f.MarkPlaneUnknown()
+	f.MarkHintPlaneUnknown()
 	recovery, v, err := opts.fetchDirectory(ctx, c)
 	if err != nil {
 		return err
@@ -65,10 +65,10 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	err = f.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) {
+	err = f.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
-			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.keyFile}}.WithAbsolutePaths().Args()
+			choice.SSHArgs = sshconfig.Flags{IdentityFiles: []string{opts.keyFile}}.WithAbsolutePaths().Args()
 		}
 	})
 	if err != nil {
@@ -78,7 +78,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	if err := f.Dirs.SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
-	if err := recovery.Join(ctx, factory.TeamSession(c, p, "")); err != nil {
+	if err := recovery.Join(ctx, factory.TeamDeps(c, p, "")); err != nil {
 		return err
 	}
 
@@ -101,7 +101,7 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 	}
 
 	done()
-	session := factory.TeamSession(c, known, opts.keyFile)
+	session := factory.TeamDeps(c, known, opts.keyFile)
 	session.Plane = nil
 
 	recovery, err := team.FindBackup(ctx, session, at, opts.id)
@@ -109,7 +109,7 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 		return nil, nil, err
 	}
 
-	identity, err := keyring.Decrypter(c.Call, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
+	identity, err := keyring.AgeIdentityFor(c.Call, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
 	if err != nil {
 		return nil, nil, err
 	}

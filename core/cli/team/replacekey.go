@@ -53,7 +53,7 @@ connection end too. The exit codes are the same as for fleet team rm.`,
 			command.Bool(&opts.yes, "yes", "do not prompt for confirmation"),
 			command.JSONErrorsFlag(),
 		},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
@@ -81,7 +81,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
 		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
-	if err := c.RequireConsent(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
+	if err := c.ConfirmIfInteractive(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
 		return err
 	}
 
@@ -99,7 +99,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invitePath)); err != nil {
 		return nil, err
 	}
-	if c.Factory.Identity.HasToken() || p.Login().KeyFingerprint() == "" {
+	if c.Factory.Identity.HasAutomationToken() || p.Login().KeyFingerprint() == "" {
 		return nil, fault.Usagef("fleet team replace-key requires a login, and cannot be used with a token").WithSteps(remedy.Fix("", "login"))
 	}
 
@@ -176,7 +176,7 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 // FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
 func FinishReplacement(b installenv.Build) people.FinishReplacement {
 	return func(ctx context.Context, c *factory.Call, old string) error {
-		c.Factory.FetchTeam()
+		c.Factory.FetchTeamOnce()
 		p, err := teamautosave.RequireTeamPlane(c)
 		if err != nil {
 			return err
@@ -211,6 +211,6 @@ func withResumeHint(err error, again string) error {
 
 // isOnlyWaiting reports whether err only means that some machines are offline and have yet to receive the change.
 func isOnlyWaiting(err error) bool {
-	exit, is := errors.AsType[*command.Exit](err)
+	exit, is := errors.AsType[*command.SilentExit](err)
 	return is && exit.Status == fault.NotYet
 }

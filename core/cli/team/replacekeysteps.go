@@ -35,7 +35,7 @@ type keyReplacement struct {
 // session returns a team session that prints only warnings, because the usual messages about a removal would mislead
 // when the member stays.
 func (r *keyReplacement) session() team.Deps {
-	s := factory.TeamSession(r.call, r.plane, "")
+	s := factory.TeamDeps(r.call, r.plane, "")
 	s.Quiet = true
 	return s
 }
@@ -49,7 +49,7 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 	}
 	defer client.Close()
 
-	if err := r.call.Factory.ExchangeError(); err != nil {
+	if err := r.call.Factory.LastTeamSyncError(); err != nil {
 		return err
 	}
 	if err := r.CheckPlane(ctx, r.session(), client.Client); err != nil {
@@ -75,11 +75,11 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 
 	var lost []string
 	for _, o := range work.waiting {
-		lost = append(lost, phrase.OrderName(o))
+		lost = append(lost, phrase.QualifiedOrderID(o))
 	}
 
 	if len(lost) > 0 {
-		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.JoinNames(lost))
+		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.JoinNamesTruncated(lost))
 	}
 
 	return r.warnOfRelayedSessions()
@@ -99,20 +99,20 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 
 	isLinked := map[string]bool{}
 	for _, link := range links {
-		isLinked[link.Machine] = true
+		isLinked[link.MachineID] = true
 	}
 
 	var unlinked []string
 	for _, entry := range entries {
 		if !isLinked[entry.ID] {
-			unlinked = append(unlinked, phrase.MachineName(entry.Name, entry.ID))
+			unlinked = append(unlinked, phrase.MachineNameOrID(entry.Name, entry.ID))
 		}
 	}
 
 	if len(unlinked) > 0 {
 		slices.Sort(unlinked)
 		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s; "+
-			"to see them: fleet sessions --all --running --or-depot", phrase.JoinNames(unlinked))
+			"to see them: fleet sessions --all --running --or-depot", phrase.JoinNamesTruncated(unlinked))
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	}
 
 	f := r.call.Factory
-	_, client, err := f.Connect()
+	_, client, err := f.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	}
 
 	output.text.WriteTo(r.call.Stderr.Raw()) // it is escaped already
-	exit, is := errors.AsType[*command.Exit](err)
+	exit, is := errors.AsType[*command.SilentExit](err)
 	if !is {
 		return err
 	}
@@ -226,7 +226,7 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	addKey := func(choice *localstate.TeamSettings) {
 		choice.SSHArgs = localstate.WithIdentityFile(choice.SSHArgs, file)
 	}
-	if err := f.UpdateTeamChoice(r.plane, r.plane.Team(), addKey); err != nil {
+	if err := f.UpdateTeamSettings(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}
 
@@ -283,7 +283,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitReminder(r.plane.Team()), r.Member)
 	printStaleAccess(c.Stderr, staleAccess)
 	if staleAccess.IsUnresolved() {
-		return &command.Exit{Status: fault.NotYet}
+		return &command.SilentExit{Status: fault.NotYet}
 	}
 
 	return nil

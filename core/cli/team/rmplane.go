@@ -23,7 +23,7 @@ import (
 // and any keys that they added. When a whole member is removed, it also revokes a job's token, an open invitation and
 // unused admissions.
 func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 		c.Notef("revoked the tokens of %s: %s", person.Name, strings.Join(did.RevokedTokens, ", "))
 	}
 	if did.CancelledOrders > 0 {
-		c.Notef("cancelled %s of %s", phrase.Count(did.CancelledOrders, "waiting order", "waiting orders"), person.Name)
+		c.Notef("cancelled %s of %s", phrase.CountWithNoun(did.CancelledOrders, "waiting order", "waiting orders"), person.Name)
 	}
 
 	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
@@ -168,7 +168,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 		if _, err := client.Delete(ctx, m.ID); err != nil {
 			return err
 		}
-		withdrawn.add(phrase.MachineName(m.Name, m.ID))
+		withdrawn.add(phrase.MachineNameOrID(m.Name, m.ID))
 		if err := p.MachineKeys().Forget(ctx, m.ID); err != nil {
 			return err
 		}
@@ -179,13 +179,13 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
-	return team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, r.Sync.OrOrder.SignKey))
+	return team.Save(ctx, factory.TeamDeps(factory.CallOf(&text), p, r.Sync.OrOrder.SignKey))
 }
 
 // restoreLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
 // holds the entries from before the removal.
 func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
-	_, client, connectErr := c.Factory.Connect()
+	_, client, connectErr := c.Factory.ConnectPlane()
 	restored := r.newMachineNotes(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
 
@@ -206,7 +206,7 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 		}
 
 		r.todoCall(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntryCommand())
-		if fault.Of(err).Exit == fault.Unreachable {
+		if fault.Of(err).ExitStatus == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
 	}

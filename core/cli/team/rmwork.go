@@ -123,15 +123,15 @@ func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Clien
 func (w authoredWork) printSummary(c *command.Call, name string) {
 	var cancelled []string
 	for _, o := range w.waiting {
-		cancelled = append(cancelled, phrase.OrderName(o))
+		cancelled = append(cancelled, phrase.QualifiedOrderID(o))
 	}
 
 	if len(cancelled) > 0 {
-		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.JoinNames(cancelled))
+		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.JoinNamesTruncated(cancelled))
 	}
 
 	for _, o := range w.running {
-		c.Notef("an order created by %s is already running; to stop it: fleet order cancel --running %s", name, command.Quote(phrase.OrderName(o)))
+		c.Notef("an order created by %s is already running; to stop it: fleet order cancel --running %s", name, command.Quote(phrase.QualifiedOrderID(o)))
 	}
 
 	for _, v := range w.versions {
@@ -149,7 +149,7 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Clie
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
-		c.Notef("these agents are too old to stop a removed author's work; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
+		c.Notef("these agents are too old to stop a removed author's work; run: fleet update --or-order %s", command.Quote(nameset.FoldIntoRanges(names)...))
 	}
 	return err
 }

@@ -37,7 +37,7 @@ workstations.`,
 			command.Bool(&opts.yes, "yes", "sign removals made by a key that has left the team, without prompting"),
 			keyring.SignKeyFlag(&opts.signKey),
 		),
-		Run: factory.Run(opts.run),
+		Run: factory.AdaptRun(opts.run),
 	}
 }
 
@@ -66,7 +66,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 
 func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if opts.all {
-		if err := team.RestoreFiles(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
+		if err := team.RestoreFiles(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 			return err
 		}
 		if err := team.QueueAllLocalState(p); err != nil {
@@ -75,23 +75,23 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 	}
 
 	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c.Call) }
-	if err := team.RepeatRemovals(ctx, factory.TeamSession(c, p, opts.signKey), confirm); err != nil {
+	if err := team.RepeatRemovals(ctx, factory.TeamDeps(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
 
 	fetchAdmittedKeys(ctx, c, p)
-	if err := team.Save(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
+	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
 
-	if err := team.AddComputer(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
+	if err := team.AddComputer(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.ShareTeamKeys(ctx, factory.TeamSession(c, p, ""), opts.all); err != nil || !opts.all {
+	if err := team.ShareTeamKeys(ctx, factory.TeamDeps(c, p, ""), opts.all); err != nil || !opts.all {
 		return err
 	}
 
-	return team.ResyncDirectory(ctx, factory.TeamSession(c, p, opts.signKey))
+	return team.ResyncDirectory(ctx, factory.TeamDeps(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {

@@ -97,9 +97,9 @@ func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) 
 		return r, nil
 	}
 
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err == nil {
-		r, err = team.FindStaleAccess(ctx, factory.TeamSession(c, p, ""), client)
+		r, err = team.FindStaleAccess(ctx, factory.TeamDeps(c, p, ""), client)
 	}
 
 	switch {
@@ -109,6 +109,6 @@ func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) 
 		return team.StaleAccess{}, err
 	}
 
-	r.FormerKeys = team.AddDepotFormerKeys(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)
+	r.FormerKeys = team.AddDepotFormerKeys(ctx, factory.TeamDeps(c, p, ""), r.FormerKeys)
 	return r, nil
 }

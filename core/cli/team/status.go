@@ -30,7 +30,7 @@ removed key, and those that might because they have not reported since the remov
 checks the plane and the built-in depot. The exit code is 8 if any of them may still accept a
 removed key, or if a change from this workstation has not reached the depot.`,
 		Flags: command.ListFlags(),
-		Run:   factory.Run(runStatus),
+		Run:   factory.AdaptRun(runStatus),
 	}
 }
 
@@ -79,7 +79,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	}
 
 	for _, m := range machines {
-		if m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName {
+		if m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue {
 			doc.OwnNames = append(doc.OwnNames, m.DisplayName())
 		}
 	}
@@ -118,12 +118,12 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 
 func (doc teamDoc) summary() string {
 	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List,
-		phrase.Count(len(doc.People), "member", "members"), phrase.Count(doc.Machines, "machine", "machines"))
+		phrase.CountWithNoun(len(doc.People), "member", "members"), phrase.CountWithNoun(doc.Machines, "machine", "machines"))
 }
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNames(doc.Unconfirmed))
+		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNamesTruncated(doc.Unconfirmed))
 	}
 }
 
@@ -152,7 +152,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	case planeErr != nil:
 		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
 	case doc.IsUnresolved() || doc.Unstored > 0:
-		return &command.Exit{Status: fault.NotYet}
+		return &command.SilentExit{Status: fault.NotYet}
 	}
 
 	return nil
@@ -190,10 +190,10 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
 	}
 	if doc.Unstored > 0 {
-		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.Count(doc.Unstored, "file is waiting", "files are waiting"))
+		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.CountWithNoun(doc.Unstored, "file is waiting", "files are waiting"))
 	}
 	if doc.Unsaved > 0 {
-		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.Count(doc.Unsaved, "change is", "changes are"))
+		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.CountWithNoun(doc.Unsaved, "change is", "changes are"))
 	}
 
 	doc.noteUnconfirmed(c.Call)

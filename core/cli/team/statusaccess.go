@@ -26,7 +26,7 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 	}
 
 	var records team.AccessRecords
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err == nil {
 		records, err = team.ReadAccessRecords(ctx, client, machines)
 	}
@@ -81,7 +81,7 @@ func machinesCell(a team.Access) string {
 	return cmp.Or(foldNames(a.Machines), "-")
 }
 
-func foldNames(names []string) string { return strings.Join(nameset.Fold(names), ",") }
+func foldNames(names []string) string { return strings.Join(nameset.FoldIntoRanges(names), ",") }
 
 func untilCell(a team.Access) string {
 	end := strings.TrimSuffix(a.Until.Display(), " 00:00:00")
@@ -105,7 +105,7 @@ func printAccessMismatches(out *command.Text, a team.Access) {
 	}
 	if len(a.OlderAgents) > 0 {
 		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n",
-			a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
+			a.Name, command.Quote(nameset.FoldIntoRanges(a.OlderAgents)...))
 	}
 
 	switch {

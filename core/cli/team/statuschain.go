@@ -54,14 +54,14 @@ func printChainStatus(c *factory.Call, v *teamdir.View, isLimited bool) {
 	}
 
 	if len(waiting) > 0 {
-		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.JoinNames(waiting))
+		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.JoinNamesTruncated(waiting))
 	}
 }
 
 // printDisputes reports the machines and labels that differ between the plane and the team's entries.
 func printDisputes(c *command.Call, found team.StaleAccess) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
-		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.PullHint)
+		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.GitPullHint)
 	}
 	for _, d := range found.LabelDisputes {
 		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlaneCommand())

@@ -57,7 +57,7 @@ then fails.`,
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
-		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runSync(ctx, e, c, opts, keep)
 		})),
 	}
@@ -65,18 +65,18 @@ then fails.`,
 
 func authorizedKeysFlag(opts *syncOptions) command.Flag {
 	return command.Bool(&opts.AuthorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
-		SetAnywhere(&opts.AuthorizedKeysSet)
+		TrackSet(&opts.AuthorizedKeysSet)
 }
 
 func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syncOptions, keep []string) error {
 	for i, fingerprint := range keep {
-		if err := hostkey.CheckFingerprint(fingerprint); err != nil {
+		if err := hostkey.CheckFingerprintSyntax(fingerprint); err != nil {
 			return fault.Usagef("--keep: %s", err)
 		}
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
 
-	machines, err := syncSpec.Parse(c.Call)
+	machines, err := syncSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 	}
 
 	if len(keep) > 0 && !machines.DryRun {
-		if err := team.KeepOutsideKeys(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), keep); err != nil {
+		if err := team.KeepOutsideKeys(ctx, factory.TeamDeps(c, p, opts.OrOrder.SignKey), keep); err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,7 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 
 	if len(plan.postponed) > 0 {
 		s.call.Notef("fleet: too many machines are far behind; once the others have the member list, run fleet team sync again for: %s",
-			phrase.JoinNames(plan.postponed))
+			phrase.JoinNamesTruncated(plan.postponed))
 	}
 
 	return plan.jobs

@@ -64,16 +64,16 @@ func (opts *syncOptions) countDelivered() (count int) {
 }
 
 func (opts *syncOptions) recordDelivered(m lookup.Machine) {
-	opts.deliveredTo.Store(phrase.MachineName(m.Name, m.ID), true)
+	opts.deliveredTo.Store(phrase.MachineNameOrID(m.Name, m.ID), true)
 }
 
 // syncSpec says how fleet team sync selects machines.
-var syncSpec = fanout.Spec{Verb: "give it the team's list", AllByDefault: true}
+var syncSpec = fanout.CommandSpec{DryRunVerb: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
 	opts.isConfirmed = true
-	return opts.Run(ctx, e, p, syncSpec.ListSelection())
+	return opts.Run(ctx, e, p, syncSpec.NewListSelection())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
@@ -97,9 +97,9 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
 
 	canContinue := !s.isConfirmed && !machines.DryRun && ctx.Err() == nil
-	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && canContinue {
+	if f := fault.Of(err); f != nil && f.ExitStatus == fault.Unreachable && canContinue {
 		s.syncWithoutPlane(ctx)
-		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).
+		return fault.New(f.ExitStatus, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).
 			WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
 
@@ -162,10 +162,10 @@ func (s *syncRun) syncWithoutPlane(ctx context.Context) {
 	links, err := s.plane.Links().All()
 	if selection.SelectsAll() {
 		for _, l := range links {
-			machines = append(machines, lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l})
+			machines = append(machines, lookup.Machine{ID: l.MachineID, Name: l.MachineName, Link: &l})
 		}
 	} else {
-		machines, err = selection.Machines(ctx, s.call, fanout.FindLinked)
+		machines, err = selection.ResolveMachines(ctx, s.call, fanout.ResolveMachine)
 	}
 	if err != nil || s.Confirm(ctx, machines) != nil {
 		return
@@ -176,7 +176,7 @@ func (s *syncRun) syncWithoutPlane(ctx context.Context) {
 		if s.opts.OrOrder.OnlyFailures {
 			c.Stdout = command.NewText(io.Discard)
 		}
-		selection.Each(ctx, factory.CallOf(&c), machines, agentmaint.RequireLink(s.OverSSH), nil)
+		selection.RunEach(ctx, factory.CallOf(&c), machines, agentmaint.RequireLink(s.OverSSH), nil)
 	}
 }
 
@@ -188,7 +188,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 		return nil
 	}
 
-	key := factory.TeamSession(s.call, s.plane, s.opts.OrOrder.SignKey).Key
+	key := factory.TeamDeps(s.call, s.plane, s.opts.OrOrder.SignKey).Key
 	defer key.Close()
 	defer client.Close()
 
@@ -294,7 +294,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 
 	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
-		c.Notef("  %s: %s", phrase.JoinNames(byDifference[difference]), difference)
+		c.Notef("  %s: %s", phrase.JoinNamesTruncated(byDifference[difference]), difference)
 	}
 
 	if s.opts.Yes || !c.Interactive() {
@@ -368,7 +368,7 @@ func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (team
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
+	if reported := s.reportedList(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
 		if texts := s.UpdateMessages(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}

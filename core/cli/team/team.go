@@ -18,7 +18,7 @@ push and pull it yourself.
 
 An administrator signs the member list, and fleet team sync updates the machines' signers to
 match it.`,
-		Replaceable: true,
+		ExternalMayReplace: true,
 		Sub: []*command.Command{
 			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), replaceKeyCommand(b), removeCommand(b),
 			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowCommand(), forgetCommand(),

@@ -30,7 +30,7 @@ fleet then runs fleet team sync on all machines and exits with its exit code.`,
 			gitFlag(&git),
 			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
 		),
-		Run: factory.Run(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runUpgrade(ctx, e, c, opts, git)
 		})),
 	}
@@ -43,9 +43,9 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	}
 
 	agree := func() error {
-		return c.RequireConsent(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
+		return c.ConfirmIfInteractive(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
 	}
-	session := factory.TeamSession(c, p, opts.OrOrder.SignKey)
+	session := factory.TeamDeps(c, p, opts.OrOrder.SignKey)
 	session.PrefersGit = git
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err

@@ -19,14 +19,14 @@ import (
 // user's invitation, or "".
 func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
 	g := cmdflags.GlobalsOf(c.Call)
-	admin := strings.TrimSuffix(g.TeamAdmin, "=")
+	admin := strings.TrimSuffix(g.TeamAdminFingerprint, "=")
 	if admin != "" {
-		if err := hostkey.CheckFingerprint(admin); err != nil {
+		if err := hostkey.CheckFingerprintSyntax(admin); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := g.CheckTeamPin(); err != nil {
+	if err := g.CheckTeamPinFormat(); err != nil {
 		return nil, err
 	}
 

@@ -16,7 +16,7 @@ func listCommand(b installenv.Build) *command.Command {
 		Summary: "list the pinned host keys",
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: command.ListFlags().With(new(installenv.Destination).Flags().Hidden()...),
-		Run:   factory.Run(installenv.WithEnv(b, runList)),
+		Run:   factory.AdaptRun(installenv.WithEnv(b, runList)),
 	}
 }
 
@@ -28,15 +28,15 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 
 	if c.WantsJSON() {
 		if pins == nil {
-			pins = []hostkey.Entry{}
+			pins = []hostkey.ServerPins{}
 		}
-		return command.PrintList(c.Call, trustDoc{wire.SchemaTrust, pins}, pins)
+		return command.PrintJSONList(c.Call, trustDoc{wire.SchemaTrust, pins}, pins)
 	}
 
 	var rows [][]string
 	for _, p := range pins {
-		for _, k := range p.Keys {
-			rows = append(rows, []string{hostkey.Server{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
+		for _, k := range p.PinnedKeys {
+			rows = append(rows, []string{hostkey.ServerID{Name: p.Name, JumpChain: p.JumpChain}.String(), k.Type, k.Fingerprint, k.ConfirmedBy})
 		}
 	}
 

@@ -34,7 +34,7 @@ different key, fleet removes only yours, and the team's pin applies from then on
 		Positional: []*string{&opts.host},
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
-		Run:   factory.Run(installenv.WithEnv(b, opts.run)),
+		Run:   factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -45,8 +45,8 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 
 	name, chain, _ := strings.Cut(opts.host, hostkey.ChainSeparator)
-	err := removePin(ctx, e, hostkey.Server{Name: name, Chain: chain})
-	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
+	err := removePin(ctx, e, hostkey.ServerID{Name: name, JumpChain: chain})
+	if err == nil || fault.Of(err).ExitStatus != fault.NotFound || chain != "" {
 		return err
 	}
 
@@ -64,7 +64,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 }
 
 // removePin removes the user's pin. It fails if a team's pin keeps the same key trusted.
-func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.Server) error {
+func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerID) error {
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(hostKeyID)
 	shared, sharedErr := e.Pins.TeamPins(hostKeyID)
@@ -87,7 +87,7 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.Server)
 		if err := p.Changes().Queue(pinChange(hostKeyID)); err != nil {
 			return err
 		}
-		if err := team.Save(ctx, factory.TeamSession(e.Call, p, "")); err != nil {
+		if err := team.Save(ctx, factory.TeamDeps(e.Call, p, "")); err != nil {
 			return err
 		}
 	}

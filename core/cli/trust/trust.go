@@ -52,7 +52,7 @@ In a team, the new pin also replaces the team's pin for this host.`,
 		Flags: command.JSONFlags(false).With(opts.destination.Flags()...).With(
 			command.Bool(&opts.all, "all", "instead of HOST, confirm the host keys of all your unpinned links")),
 		OptionalSub: []*command.Command{listCommand(b), removeCommand(b)},
-		Run:         factory.Run(installenv.WithEnv(b, opts.run)),
+		Run:         factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
@@ -64,7 +64,7 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	case opts.all:
 		return opts.trustLinks(ctx, e, c)
 	case len(c.Args) == 0:
-		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.Usage)
+		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.UsageLine)
 	}
 
 	if err := opts.destination.Check(c.Call, host); err != nil {
@@ -86,21 +86,21 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 
 // trustDoc is the JSON document with the schema fleet.trust/v1.
 type trustDoc struct {
-	Schema string          `json:"schema"`
-	Pins   []hostkey.Entry `json:"pins"`
+	Schema string               `json:"schema"`
+	Pins   []hostkey.ServerPins `json:"pins"`
 }
 
 // hostKeyIDOf returns the lookup key for a destination's pinned host key.
-func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.Server, error) {
-	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
+func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.ServerID, error) {
+	chain, err := e.Resolver.ResolveChain(ctx, h.Destination, h.SSHFlags)
 	if err != nil {
-		return hostkey.Server{}, err
+		return hostkey.ServerID{}, err
 	}
 	hostKeyIDs := ssh.HostKeyIDs(chain)
 	return hostKeyIDs[len(hostKeyIDs)-1], nil
 }
 
-func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.Confirmation) error {
+func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.HostKeyOptions) error {
 	connector := e.Connector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		connector.AskHostKey = installenv.AskHostKey(e.Call.Call)
@@ -119,13 +119,13 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	}
 
 	by.ReplacePin = true
-	connector.OnJumpKey = func(m hostkey.SeenKey, how string, err error) {
+	connector.OnJumpHostKey = func(m hostkey.SeenKey, how string, err error) {
 		if err == nil && how != "" && !e.Call.WantsJSON() {
 			e.Call.Stdout.Printf("pinned: %s %s\n", m.HostKeyID, hostkey.Describe(m.Key))
 		}
 	}
 
-	peer, err := connector.FetchHostKey(ctx, h.Destination, h.Flags, by)
+	peer, err := connector.FetchHostKey(ctx, h.Destination, h.SSHFlags, by)
 	if err != nil {
 		return err
 	}
@@ -134,14 +134,14 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return reportTrusted(e, peer, "already pinned")
 	}
 
-	seen := peer.SeenKey()
-	pins, err := e.Pins.Pins(hostKeyID)
+	seen := peer.SeenHostKey()
+	pins, err := e.Pins.OwnAndTeamPins(hostKeyID)
 	if err != nil {
 		return err
 	}
 
 	if _, differs := hostkey.CheckPinned(hostKeyID, pins, peer.HostKey); differs != nil {
-		seen.ReplacedPins = pins
+		seen.PinsToReplace = pins
 	}
 
 	how, err := connector.DecideHostKey(ctx, seen, by)
@@ -149,7 +149,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	if err := peer.ConfirmHostKey(ctx, how); err != nil {
+	if err := peer.PinHostKey(ctx, how); err != nil {
 		return err
 	}
 
@@ -166,13 +166,13 @@ func reportTrusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 		if err != nil {
 			return err
 		}
-		return e.Call.PrintJSON(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.HostKeyID.Name, Chain: peer.HostKeyID.Chain, Keys: pins}}})
+		return e.Call.PrintJSON(trustDoc{wire.SchemaTrust, []hostkey.ServerPins{{Name: peer.HostKeyID.Name, JumpChain: peer.HostKeyID.JumpChain, PinnedKeys: pins}}})
 	}
 
 	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.HostKeyID, hostkey.Describe(peer.HostKey))
 	return nil
 }
 
-func pinChange(hostKeyID hostkey.Server) localstate.TeamChange {
+func pinChange(hostKeyID hostkey.ServerID) localstate.TeamChange {
 	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: hostKeyID.String()}
 }

@@ -11,7 +11,7 @@ import (
 
 type cleanOptions struct {
 	machine, name string
-	variables     reach.Variables
+	variables     reach.EnvFlags
 	sshAgent      reach.SSHAgentFlag
 }
 
@@ -26,7 +26,7 @@ func cleanCommand(via reach.Reach) *command.Command {
 		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runClean(ctx, c, via, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runClean(ctx, c, via, opts) }),
 	}
 }
 

@@ -28,7 +28,7 @@ type createOptions struct {
 	binds            []string
 	root, shell      pathFlag
 	timeout          time.Duration
-	variables        reach.Variables
+	variables        reach.EnvFlags
 	sshAgent         reach.SSHAgentFlag
 }
 
@@ -39,7 +39,7 @@ type pathFlag struct {
 }
 
 func (p *pathFlag) flag(name, usage string) command.Flag {
-	return command.String(&p.path, name, "", usage).SetAnywhere(&p.isSet)
+	return command.String(&p.path, name, "", usage).TrackSet(&p.isSet)
 }
 
 func (p pathFlag) isSetButEmpty() bool { return p.isSet && p.path == "" }
@@ -69,7 +69,7 @@ interpreter. git and any tools that the scripts use must be installed on the mac
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
 			command.String(&opts.branch, "branch", "", "`BRANCH` for repositories without #BRANCH"),
-			command.String(&opts.base, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").SetAnywhere(&opts.baseSet),
+			command.String(&opts.base, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").TrackSet(&opts.baseSet),
 			opts.prepare.flag("prepare", "local script `FILE` to run before each command, or - for standard input"),
 			opts.cleanup.flag("cleanup", "local script `FILE` to run when the workspace is removed"),
 			command.Strings(&opts.binds, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
@@ -79,7 +79,7 @@ interpreter. git and any tools that the scripts use must be installed on the mac
 			scriptVariablesFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCreate(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCreate(ctx, c, via, opts) }),
 	}
 }
 
@@ -220,9 +220,9 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 		return "", nil
 	}
 
-	r := c.Input()
+	r := c.InterruptibleStdin()
 	if name != "-" || flag != "prepare" {
-		f, err := textfile.Open(name)
+		f, err := textfile.OpenInterruptible(name)
 		if err != nil {
 			return "", fault.Of(fmt.Errorf("cannot read the %s script: %w", flag, err)).
 				WithHint("--%s takes a file on this workstation, which can call a script in the repository", flag)

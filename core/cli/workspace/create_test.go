@@ -45,7 +45,7 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 	}
 
 	_, err := workspaceRepos([]string{"https://s3cret@git.example/a.git#main"}, "")
-	if f := fault.Of(err); f == nil || f.Exit != fault.Usage || strings.Contains(f.Msg, "s3cret") || !strings.Contains(f.Hint, "--env-file") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Usage || strings.Contains(f.Msg, "s3cret") || !strings.Contains(f.Hint, "--env-file") {
 		t.Errorf(`workspaceRepos: got %+v, want a fault with exit fault.Usage, message without "s3cret" and hint containing "--env-file"`, f)
 	}
 

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-var workspaceLsSpec = fanout.Spec{Verb: "list its workspaces", ReadOnly: true, NeedsLink: true}
+var workspaceLsSpec = fanout.CommandSpec{DryRunVerb: "list its workspaces", ReadOnly: true, NeedsSSHLink: true}
 
 func lsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
@@ -31,12 +31,12 @@ With several machines, --json prints one result per machine, with its workspaces
 field. --jsonl prints each machine's workspaces, one per line, followed by its result.`,
 		MaxArgs: -1,
 		Flags:   command.ListFlags().With(workspaceLsSpec.Flags()...),
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
+		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, via) }),
 	}
 }
 
 func runLs(ctx context.Context, c *factory.Call, via reach.Reach) error {
-	selection, err := workspaceLsSpec.Parse(c.Call)
+	selection, err := workspaceLsSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach) error {
 		return listWorkspaces(ctx, one, via)
 	}
 	table := func(done []fanout.Success) error { return printWorkspaces(c.Call, done, true) }
-	return selection.Each(ctx, c, machines, list, table)
+	return selection.RunEach(ctx, c, machines, list, table)
 }
 
 func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reach) (fanout.Outcome, error) {
@@ -79,10 +79,10 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 				return fanout.Outcome{}, err
 			}
 		}
-		return fanout.Outcome{Printed: true}, nil
+		return fanout.Outcome{AlreadyPrinted: true}, nil
 	}
 
-	outcome := fanout.Outcome{Document: list}
+	outcome := fanout.Outcome{JSONDocument: list}
 	outcome.PrintText = func(c *command.Call) error {
 		return printWorkspaces(c, []fanout.Success{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
@@ -98,7 +98,7 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 	}
 
 	for _, d := range done {
-		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
+		for _, w := range d.JSONDocument.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
 			if many {
 				row = append(termtable.PlainCells(d.DisplayName()), row...)
@@ -119,7 +119,7 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 // noteKeptWorkspaces describes removed workspaces on standard error, so that the table has only workspaces that can be used.
 func noteKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
-		for _, kept := range d.Document.(*wire.Workspaces).Kept {
+		for _, kept := range d.JSONDocument.(*wire.Workspaces).Kept {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.DisplayName(), sizeCell(kept.Usage))
 			noteKeptWorkspace(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
@@ -131,9 +131,9 @@ func sizeCell(u *wire.WorkspaceUsage) string {
 	case u == nil:
 		return "-"
 	case u.Partial:
-		return ">" + phrase.DiskSize(u.SizeBytes)
+		return ">" + phrase.BinarySize(u.SizeBytes)
 	}
-	return phrase.DiskSize(u.SizeBytes)
+	return phrase.BinarySize(u.SizeBytes)
 }
 
 func workspaceCells(w wire.Workspace) []termtable.Cell {

@@ -15,7 +15,7 @@ import (
 
 type rmOptions struct {
 	machine, name string
-	variables     reach.Variables
+	variables     reach.EnvFlags
 	sshAgent      reach.SSHAgentFlag
 	yes           bool
 }
@@ -42,7 +42,7 @@ name to this command to delete it.`,
 			scriptVariablesFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
 	}
 }
 
@@ -89,7 +89,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
-		noteKeptWorkspace(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSession().AgentSocket != "")
+		noteKeptWorkspace(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSessionOptions().SSHAgentSocket != "")
 	}
 
 	return nil

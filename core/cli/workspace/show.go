@@ -23,7 +23,7 @@ func showCommand(via reach.Reach) *command.Command {
 		MinArgs:   2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags:      command.JSONFlags(false),
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, opts) }),
+		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, opts) }),
 	}
 }
 

@@ -38,7 +38,7 @@ func checkWorkspaceName(name string) error {
 }
 
 // scriptVariablesFlag returns --env-file for the commands that run the scripts of a workspace.
-func scriptVariablesFlag(variables *reach.Variables) command.Flag {
+func scriptVariablesFlag(variables *reach.EnvFlags) command.Flag {
 	return variables.FileFlag("; the variables are passed to the scripts and to git, but are not stored")
 }
 
@@ -57,7 +57,7 @@ func warnOfOldAgent(agent *reach.Agent, what string) {
 }
 
 // readScriptVariables reads each --env-file, and warns about a value that a request cannot carry.
-func readScriptVariables(c *command.Call, variables reach.Variables) (map[string]string, error) {
+func readScriptVariables(c *command.Call, variables reach.EnvFlags) (map[string]string, error) {
 	env, err := variables.Read(c, false)
 	if err != nil {
 		return nil, err

@@ -147,7 +147,7 @@ func appendRecent(recent, data []byte) []byte {
 // admitKeys returns the part of new input that may be queued. The caller holds the mutex.
 func (b *sendBuffer) admitKeys(input []byte) []byte {
 	if b.discarding {
-		kept := ansi.WithoutKeys(input)
+		kept := ansi.StripTypedKeys(input)
 		if len(kept) < len(input) && b.pauseTimer != nil {
 			b.restartPauseTimer()
 		}
@@ -219,7 +219,7 @@ func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
 	b.mu.Lock()
 	delivered := int(min(max(b.heldFrom-b.baseOffset, 0), int64(len(b.buf))))
 	if hasGap || (hadOutage && !b.missedOnlyEcho(delivered)) {
-		kept := append(b.buf[:delivered:delivered], ansi.WithoutKeys(b.buf[delivered:])...)
+		kept := append(b.buf[:delivered:delivered], ansi.StripTypedKeys(b.buf[delivered:])...)
 		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
 		b.buf = kept
 	}

@@ -57,7 +57,7 @@ func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived 
 			conn, _, err = l.open(ctx, l.Address)
 		}
 		if err != nil {
-			if errors.Is(err, ErrReverseUnsupported) || fault.Of(err).Exit == fault.HostKey {
+			if errors.Is(err, ErrReverseUnsupported) || fault.Of(err).ExitStatus == fault.HostKey {
 				return false, &finalError{err}
 			}
 			return false, finalIfRefused(err)

@@ -40,7 +40,7 @@ func TestToken(t *testing.T) {
 func TestTokenKeepsCauseOfFailedDial(t *testing.T) {
 	dial := func(context.Context) (net.Conn, error) { return nil, fs.ErrNotExist }
 	_, err := Token(t.Context(), dial, wire.TokenMint{})
-	if !errors.Is(err, fs.ErrNotExist) || fault.Of(err).Exit != fault.Unreachable {
+	if !errors.Is(err, fs.ErrNotExist) || fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Errorf("got %v", err)
 	}
 }

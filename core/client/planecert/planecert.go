@@ -104,7 +104,7 @@ func readSystemRoots() *x509.CertPool {
 
 	pool := x509.NewCertPool()
 	add := func(file string) bool {
-		text, err := textfile.ReadFile(file, maxRootsFile)
+		text, err := textfile.ReadDecoded(file, maxRootsFile)
 		return err == nil && pool.AppendCertsFromPEM(text)
 	}
 

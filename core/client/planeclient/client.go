@@ -398,7 +398,7 @@ func (c *Client) unreachableError(err error) error {
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
-		e.Hint = "the local clock reads " + printable.Time(time.Now()) +
+		e.Hint = "the local clock reads " + printable.LocalTime(time.Now()) +
 			"; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
 	}
 
@@ -447,12 +447,12 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 		msg = d.Code
 	}
 
-	e := &fault.Error{Code: d.Code, Msg: "the plane refused the request: " + msg, Hint: fault.SuggestedBy("the plane", d.Hint), Exit: fault.Failure}
+	e := &fault.Error{Code: d.Code, Msg: "the plane refused the request: " + msg, Hint: fault.SuggestedBy("the plane", d.Hint), ExitStatus: fault.Failure}
 	switch resp.StatusCode {
 	case http.StatusUnauthorized:
-		e.Code, e.Exit = wire.CodeLoginRequired, fault.NeedPerson
+		e.Code, e.ExitStatus = wire.CodeLoginRequired, fault.NeedPerson
 		e.Msg = "the plane " + c.url + " does not accept this session or token: it is unknown or has expired"
-		e.Hint = "fleet login " + printable.Shell(c.url)
+		e.Hint = "fleet login " + printable.ShellCommand(c.url)
 		if c.isAutomation {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
@@ -462,23 +462,23 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = RenewalHint(token)
 		}
 	case http.StatusNotFound:
-		e.Exit, e.Msg = fault.NotFound, "the plane responded: "+msg
+		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
 	case http.StatusGone:
-		e.Exit, e.Msg = fault.NotFound, "the plane responded: "+msg
+		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
 		if d.Deleted != nil {
 			gone := &DeletedError{*d.Deleted}
 			e.Msg, e.Err = gone.Error(), gone
 		}
 	case http.StatusForbidden, http.StatusConflict:
-		e.Exit = fault.Refused
+		e.ExitStatus = fault.Refused
 		if d.Code == wire.CodeServerRestored {
 			e.Msg = "the server was restored from a backup and needs attention: it serves only machines until it is brought up to date"
 			e.Hint = wire.RestoredHint
 		}
 	case http.StatusBadRequest:
-		e.Exit = fault.Usage
+		e.ExitStatus = fault.Usage
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		e.Exit = fault.Unreachable
+		e.ExitStatus = fault.Unreachable
 		e.Msg = "the plane is temporarily unavailable: " + msg
 		if s := int(retryafter.Of(resp.Header, 24*time.Hour).Seconds()); s > 0 && e.Hint == "" {
 			e.Hint = fmt.Sprintf("try again in %d seconds", s)

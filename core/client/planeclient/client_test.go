@@ -104,7 +104,7 @@ func TestResponseOfAnotherServerIsReported(t *testing.T) {
 		},
 	} {
 		_, err := client(t, h).Whoami(t.Context())
-		if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || f.Code != "not_a_plane" || f.Hint == "" {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || f.Code != "not_a_plane" || f.Hint == "" {
 			t.Errorf(`%s: Whoami: got %v, want a fault with exit fault.Unreachable, code "not_a_plane" and non-empty hint`, name, err)
 		}
 	}
@@ -144,7 +144,7 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 	} {
 		status, detail = tt.status, wire.ErrorDetail{Code: tt.code, Message: "because"}
 		_, err := c.Machine(t.Context(), "m_x")
-		if f := fault.Of(err); f == nil || f.Exit != tt.exit || !strings.Contains(f.Msg, tt.wantText) {
+		if f := fault.Of(err); f == nil || f.ExitStatus != tt.exit || !strings.Contains(f.Msg, tt.wantText) {
 			t.Errorf(`%d: Machine("m_x"): got %v, want a fault with exit %v and message containing %q`, tt.status, err, tt.exit, tt.wantText)
 		}
 		if tt.status >= 500 && tt.status != 500 && !strings.Contains(fault.Of(err).Hint, "7 seconds") {
@@ -198,7 +198,7 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 	})
 
 	_, err = c.Machines(t.Context(), wire.MachineFilter{})
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cut off") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "cut off") {
 		t.Fatalf(`Machines: got %v, want a fault with exit fault.Unreachable and message containing "cut off"`, err)
 	}
 }
@@ -215,7 +215,7 @@ func TestUnreachablePlaneNamesCause(t *testing.T) {
 	}
 
 	_, err = c.Version(t.Context())
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "connection refused") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "connection refused") {
 		t.Fatalf(`Version: got %v, want a fault with exit fault.Unreachable and message containing "connection refused"`, err)
 	}
 
@@ -225,7 +225,7 @@ func TestUnreachablePlaneNamesCause(t *testing.T) {
 	}
 
 	_, err = c.Version(t.Context())
-	if f := fault.Of(err); f == nil || f.Code != "plane_untrusted" || f.Exit != fault.Unreachable {
+	if f := fault.Of(err); f == nil || f.Code != "plane_untrusted" || f.ExitStatus != fault.Unreachable {
 		t.Fatalf(`Version: got %v, want a fault with code "plane_untrusted" and exit fault.Unreachable`, err)
 	}
 }
@@ -247,11 +247,11 @@ func TestSilentServerTimesOut(t *testing.T) {
 	}
 
 	_, err = c.Version(ctx)
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable {
 		t.Fatalf("Version: got %v, want a fault with exit fault.Unreachable", err)
 	}
 
-	if _, err = VerifyPin(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).Exit != fault.Unreachable {
+	if _, err = VerifyPin(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Fatalf("VerifyPin: got %v, want exit fault.Unreachable", err)
 	}
 }
@@ -279,12 +279,12 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 
 	other := sha256.Sum256([]byte("another"))
 	_, err = VerifyPin(t.Context(), url, fmt.Sprintf("sha256:%x", other))
-	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.Exit != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
+	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.ExitStatus != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
 		t.Fatalf("VerifyPin: got %v, want plane_pin_mismatch naming the actual pin", err)
 	}
 
 	for _, bad := range []string{"", "sha256:", "sha256:zz", "md5:00", strings.Repeat("0", 64)} {
-		if _, err = VerifyPin(t.Context(), url, bad); fault.Of(err).Exit != fault.Usage {
+		if _, err = VerifyPin(t.Context(), url, bad); fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%q: VerifyPin: got %v, want exit fault.Usage", bad, err)
 		}
 	}

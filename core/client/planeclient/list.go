@@ -123,7 +123,7 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 
 	basic, full := machineQueries(f)
 	page := c.fetchPage(ctx, f, full, listTimeout, each)
-	if e := fault.Of(page.err); e != nil && e.Exit == fault.Usage && page.Schema == "" && len(full) > len(basic) {
+	if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && page.Schema == "" && len(full) > len(basic) {
 		page = c.fetchPage(ctx, f, basic, listTimeout, each) // an older plane refuses unknown parameters
 	}
 

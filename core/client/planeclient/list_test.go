@@ -64,7 +64,7 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 		})
 	}
 
-	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).Exit != fault.Refused {
+	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).ExitStatus != fault.Refused {
 		t.Errorf("Delete: got %v, want an error with exit fault.Refused", err)
 	}
 }

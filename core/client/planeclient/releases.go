@@ -60,7 +60,7 @@ func checkClock(h http.Header, now time.Time) error {
 		return nil
 	}
 	return fault.New(fault.Refused, CodeClockWrong, "the local clock and the plane's clock disagree: it is %s here, but %s on the plane",
-		printable.Time(now), printable.Time(planes)).WithHint("correct whichever clock is wrong")
+		printable.LocalTime(now), printable.LocalTime(planes)).WithHint("correct whichever clock is wrong")
 }
 
 // CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockError.

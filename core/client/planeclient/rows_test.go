@@ -28,7 +28,7 @@ func TestOnlyListsMayBeCompressed(t *testing.T) {
 	})
 
 	_, err := c.Whoami(t.Context())
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
 		t.Errorf(`Whoami: got %v, want a fault with exit fault.Unreachable and message containing "compressed"`, err)
 	}
 }

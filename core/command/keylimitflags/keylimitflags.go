@@ -20,26 +20,26 @@ import (
 
 // Options holds the flags with which fleet and agentd narrow the keys that they add.
 type Options struct {
-	ordersOnly   bool
-	commands     []string
-	scripts      []string
-	allowFiles   bool
-	releases     []string
-	until        string
-	untilSet     bool
-	allowFetch   []string
-	allowView    bool
-	allowPatches bool
+	ordersOnly         bool
+	allowedCommands    []string
+	allowedScriptFiles []string
+	allowSendingFiles  bool
+	allowedReleases    []string
+	until              string
+	untilSet           bool
+	allowedFetchDirs   []string
+	viewOnly           bool
+	allowPatches       bool
 }
 
 // Flags returns the flags.
 func (n *Options) Flags() command.Flags {
 	return command.Flags{
-		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
-		command.Strings(&n.scripts, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
-		command.Bool(&n.allowFiles, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
-		command.Strings(&n.releases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
-		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
+		command.Strings(&n.allowedCommands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
+		command.Strings(&n.allowedScriptFiles, "allow-script", "let the keys run only the current contents of the script `FILE`, without arguments; can be repeated"),
+		command.Bool(&n.allowSendingFiles, "allow-files", "let the keys send files to the --allow-script scripts, with --file and --each"),
+		command.Strings(&n.allowedReleases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
+		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").TrackSet(&n.untilSet),
 		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate for the plane"),
 	}
 }
@@ -48,15 +48,15 @@ func (n *Options) Flags() command.Flags {
 func (n *Options) TeamFlags() command.Flags {
 	return n.Flags().With(
 		command.Bool(&n.allowPatches, "allow-patches", "let the keys read the files that others publish in their releases, to make patches from them"),
-		command.Strings(&n.allowFetch, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
-		command.Bool(&n.allowView, "view", "let the keys read only state, not output"),
+		command.Strings(&n.allowedFetchDirs, "allow-fetch", "let the keys fetch regular files under `DIR`; can be repeated"),
+		command.Bool(&n.viewOnly, "view", "let the keys read only state, not output"),
 	)
 }
 
 // Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
 // would have to be merged.
 func (n *Options) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
-	flags, err := n.limits(now)
+	flags, err := n.validatedLimits(now)
 	if err != nil {
 		return nil, err
 	}
@@ -79,14 +79,14 @@ func (n *Options) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error
 
 // HasOnlyUntil reports whether --until is the only flag that was given.
 func (n *Options) HasOnlyUntil() bool {
-	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowFiles, n.allowView, n.allowPatches}, true)
-	hasList := len(n.commands)+len(n.scripts)+len(n.releases)+len(n.allowFetch) > 0
+	hasSwitch := slices.Contains([]bool{n.ordersOnly, n.allowSendingFiles, n.viewOnly, n.allowPatches}, true)
+	hasList := len(n.allowedCommands)+len(n.allowedScriptFiles)+len(n.allowedReleases)+len(n.allowedFetchDirs) > 0
 	return n.untilSet && !hasSwitch && !hasList
 }
 
-// UpdateExpiry returns those of the keys that have an end, with the end of --until. Their other limits stay. HasOnlyUntil must be true.
-func (n *Options) UpdateExpiry(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
-	flags, err := n.limits(now)
+// UpdateExpiringKeys returns those of the keys that have an end, with the end of --until. Their other limits stay. HasOnlyUntil must be true.
+func (n *Options) UpdateExpiringKeys(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
+	flags, err := n.validatedLimits(now)
 	if err != nil {
 		return nil, err
 	}
@@ -102,21 +102,21 @@ func (n *Options) UpdateExpiry(keys []wire.Signer, now time.Time) (moved []wire.
 	return moved, nil
 }
 
-// limits returns the limits that the flags give, or nil.
-func (n *Options) limits(now time.Time) (*wire.SignerLimits, error) {
+// validatedLimits returns the limits that the flags give, or nil.
+func (n *Options) validatedLimits(now time.Time) (*wire.SignerLimits, error) {
 	limits, err := n.parse(now)
 	if err != nil || isEmpty(limits) {
 		return nil, err
 	}
-	return limits, n.check(limits)
+	return limits, n.checkCombination(limits)
 }
 
 func isEmpty(limits *wire.SignerLimits) bool {
 	return limits.Until.IsZero() && !wire.Signer{Limits: limits}.HasAllowlist()
 }
 
-// check refuses limits that contradict each other.
-func (n *Options) check(limits *wire.SignerLimits) error {
+// checkCombination refuses limits that contradict each other.
+func (n *Options) checkCombination(limits *wire.SignerLimits) error {
 	scripts := signerfile.RunnableScripts(limits)
 	confines := len(limits.Commands)+len(scripts) > 0
 	publishesFiles := limits.AllowFiles && len(limits.Releases) > 0
@@ -161,7 +161,7 @@ func (n *Options) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	limits.Until = cmp.Or(given.Until, limits.Until)
 	key.OrdersOnly = true
 	key.Limits = &limits
-	return key, n.check(&limits)
+	return key, n.checkCombination(&limits)
 }
 
 func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given []T) {
@@ -172,22 +172,22 @@ func replaceIfGiven[T string | []string | wire.AllowedScript](values *[]T, given
 
 // parse returns the values of the flags. It does not check their combination.
 func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
-	limits := &wire.SignerLimits{AllowFiles: n.allowFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
+	limits := &wire.SignerLimits{AllowFiles: n.allowSendingFiles, Releases: slices.Compact(slices.Sorted(slices.Values(n.allowedReleases)))}
 	for _, name := range limits.Releases {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
 	}
 
-	limits.ViewOnly = n.allowView
-	for _, dir := range n.allowFetch {
+	limits.ViewOnly = n.viewOnly
+	for _, dir := range n.allowedFetchDirs {
 		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
 			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
 		}
 		limits.FetchDirs = append(limits.FetchDirs, filepath.Clean(dir))
 	}
 
-	for _, text := range n.commands {
+	for _, text := range n.allowedCommands {
 		argv, err := signerfile.ParseCommand(text)
 		if err != nil {
 			return nil, fault.Usagef("--allow: %w", err)
@@ -195,8 +195,8 @@ func (n *Options) parse(now time.Time) (*wire.SignerLimits, error) {
 		limits.Commands = append(limits.Commands, argv)
 	}
 
-	for _, file := range n.scripts {
-		script, err := allowScript(file)
+	for _, file := range n.allowedScriptFiles {
+		script, err := readAllowedScript(file)
 		if err != nil {
 			return nil, fault.Usagef("--allow-script: %w", err)
 		}
@@ -230,9 +230,9 @@ func parseDate(text string) (time.Time, error) {
 	return t.UTC().Truncate(time.Second), err
 }
 
-// allowScript returns the limit that allows the script in a file, as fleet run --script sends it.
-func allowScript(file string) (wire.AllowedScript, error) {
-	f, err := textfile.Open(file)
+// readAllowedScript returns the limit that allows the script in a file, as fleet run --script sends it.
+func readAllowedScript(file string) (wire.AllowedScript, error) {
+	f, err := textfile.OpenInterruptible(file)
 	if err != nil {
 		return wire.AllowedScript{}, err
 	}

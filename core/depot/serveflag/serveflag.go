@@ -44,7 +44,7 @@ signer until you remove the line, or until its team removes the key.`,
 			command.String(&opts.SignersFile, "signers", "", "let the SSH keys in `FILE` reserve storage"),
 			command.Int(&opts.MaxGiB, "max-gib", 10, "store at most `N` GiB"),
 		},
-		NoConfig: true,
-		Run:      func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts) },
+		SkipsConfig: true,
+		Run:         func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts) },
 	}
 }

@@ -86,5 +86,5 @@ func runRestorePart(_ context.Context, c *command.Call) (err error) {
 			return err
 		}
 	}
-	return Restore(c.Input(), c.Arg(0), invitation)
+	return Restore(c.InterruptibleStdin(), c.Arg(0), invitation)
 }

@@ -144,7 +144,7 @@ func (r *restorer) restoreFile(name string, _ int64, content io.Reader) error {
 		return nil
 	}
 
-	return tarfiles.Extract(filepath.Join(r.dir, name), content)
+	return tarfiles.WriteFileDurably(filepath.Join(r.dir, name), content)
 }
 
 func (r *restorer) recordSavedList(text []byte) {

@@ -32,7 +32,7 @@ type identity struct {
 // loadIdentity reads the depot's identity, which it creates if there is none.
 func loadIdentity(dir string) (identity, error) {
 	path := filepath.Join(dir, identityFile)
-	text, err := durable.ReadSecret(path, 16<<10)
+	text, err := durable.ReadUserSecretFile(path, 16<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		text, err = createIdentity(path)
 	}
@@ -81,5 +81,5 @@ func createIdentity(path string) ([]byte, error) {
 
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})...)
-	return text, durable.CreateFile(path, text, 0o600)
+	return text, durable.WriteNewFile(path, text, 0o600)
 }

@@ -129,7 +129,7 @@ func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) err
 	if err := os.MkdirAll(s.invitedPath, 0o700); err != nil {
 		return err
 	}
-	if err := durable.CreateFile(s.invitedFile(i), line, 0o600); err != nil {
+	if err := durable.WriteNewFile(s.invitedFile(i), line, 0o600); err != nil {
 		return err
 	}
 

@@ -17,22 +17,22 @@ const formerListenVariable = "DEPOTD_FORMER_LISTEN"
 // listen returns one listener for the depot's address, its former addresses and the plane's port, so that they share a
 // connection limit. Only the first is required.
 func listen(address string, getenv func(string) string, log *slog.Logger) (net.Listener, error) {
-	own, err := socket.ListenTCP(address)
+	own, err := socket.ListenTCPClampMSS(address)
 	if err != nil {
 		return nil, err
 	}
 
 	all := []net.Listener{own}
 	for former := range strings.FieldsFuncSeq(getenv(formerListenVariable), func(r rune) bool { return r == ',' }) {
-		if l, err := socket.ListenTCP(former); err != nil {
+		if l, err := socket.ListenTCPClampMSS(former); err != nil {
 			log.Warn("cannot listen on a former address", "error", err)
 		} else {
 			all = append(all, l)
 		}
 	}
 
-	if getenv("RUNTIME_DIRECTORY") == handover.Dir { // a second depot on this host must not take the service's socket
-		if l, err := handover.Listen(handover.Socket, own.Addr().(*net.TCPAddr).IP); err != nil {
+	if getenv("RUNTIME_DIRECTORY") == handover.DepotRuntimeDir { // a second depot on this host must not take the service's socket
+		if l, err := handover.Listen(handover.DepotSocketPath, own.Addr().(*net.TCPAddr).IP); err != nil {
 			log.Warn("cannot receive connections from the plane's port", "error", err)
 		} else {
 			all = append(all, l)
@@ -61,7 +61,7 @@ func newMultiListener(all []net.Listener) *multiListener {
 
 func (m *multiListener) acceptFrom(l net.Listener) {
 	for {
-		conn, open := socket.Accept(l)
+		conn, open := socket.AcceptWithRetry(l)
 		if !open {
 			return
 		}

@@ -178,7 +178,7 @@ func (s *Server) refusalForPut(err error) error {
 	}
 
 	switch {
-	case wire.IsDiskFull(err) && s.store.statDisk().HasFewerInodes(1):
+	case wire.IsDiskFull(err) && s.store.statDisk().FreeInodesBelow(1):
 		return errNoInodes
 	case wire.IsDiskFull(err):
 		return errNoBytes

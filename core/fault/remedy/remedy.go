@@ -27,13 +27,13 @@ type Step struct {
 	// Text is the condition or the purpose of the command. Without a command, it says what to do.
 	Text    string `json:"text,omitempty"`
 	Command string `json:"command,omitempty"` // a line for the shell
-	// Who is empty if the caller can do the step on this computer.
-	Who      string `json:"who,omitempty"`
+	// WhoToAsk is empty if the caller can do the step on this computer.
+	WhoToAsk string `json:"who,omitempty"`
 	Destroys string `json:"destroys,omitempty"`
-	// NeedsAdmin marks a step for an administrator of the team. Code that knows the caller replaces it with Who.
+	// NeedsAdmin marks a step for an administrator of the team. Code that knows the caller replaces it with WhoToAsk.
 	NeedsAdmin bool `json:"-"`
-	// HasPlaceholder means that the person must replace a word of the command, such as DIR.
-	HasPlaceholder bool `json:"-"`
+	// CommandHasPlaceholder means that the person must replace a word of the command, such as DIR.
+	CommandHasPlaceholder bool `json:"-"`
 }
 
 // Inspect returns a step that only shows more. Its command is "fleet ARGS", quoted for the shell. Without arguments, the
@@ -62,7 +62,7 @@ func (s Step) ThenRun(args ...string) Step {
 	if s.Command != "" {
 		s.Command += " && "
 	}
-	s.Command += printable.Shell(append([]string{"fleet"}, args...)...)
+	s.Command += printable.ShellCommand(append([]string{"fleet"}, args...)...)
 	return s
 }
 
@@ -72,9 +72,9 @@ func (s Step) WithCommandLine(line string) Step {
 	return s
 }
 
-// PerformedBy sets Who.
+// PerformedBy sets WhoToAsk.
 func (s Step) PerformedBy(who string) Step {
-	s.Who = who
+	s.WhoToAsk = who
 	return s
 }
 
@@ -84,9 +84,9 @@ func (s Step) AsAdmin() Step {
 	return s
 }
 
-// WithPlaceholder sets HasPlaceholder.
+// WithPlaceholder sets CommandHasPlaceholder.
 func (s Step) WithPlaceholder() Step {
-	s.HasPlaceholder = true
+	s.CommandHasPlaceholder = true
 	return s
 }
 
@@ -100,19 +100,19 @@ func (s Step) Destroying(what string) Step {
 func (s Step) Sentence() string {
 	actor := ""
 	switch {
-	case s.Who != "":
-		actor = "ask " + s.Who
+	case s.WhoToAsk != "":
+		actor = "ask " + s.WhoToAsk
 	case s.NeedsAdmin:
 		actor = "as an administrator, run"
 	}
 	if s.Command == "" {
-		return join(actor, ": ", s.Text)
+		return joinNonEmpty(actor, ": ", s.Text)
 	}
-	return join(join(s.Text, ", ", actor), ": ", s.Command)
+	return joinNonEmpty(joinNonEmpty(s.Text, ", ", actor), ": ", s.Command)
 }
 
-// join leaves out the separator if one side is empty.
-func join(left, separator, right string) string {
+// joinNonEmpty leaves out the separator if one side is empty.
+func joinNonEmpty(left, separator, right string) string {
 	if left == "" || right == "" {
 		return left + right
 	}

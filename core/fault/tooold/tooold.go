@@ -22,7 +22,7 @@ func Agent(machine, what string) *fault.Error {
 		return fault.New(fault.Refused, CodeAgent, "the agent is too old %s", what).WithHint("update the agent with fleet update")
 	}
 	return fault.New(fault.Refused, CodeAgent, "the agent of %s is too old %s", printable.Line(machine), what).
-		WithHint("fleet update %s", printable.Shell(machine))
+		WithHint("fleet update %s", printable.ShellCommand(machine))
 }
 
 // Plane returns the error "the plane is too old WHAT". `what` begins with "for" or "to".

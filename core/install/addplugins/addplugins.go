@@ -38,7 +38,7 @@ type Composer struct {
 	Notef      func(format string, args ...any)
 
 	stockCache, packedCache, signedCache onceCache[*artifact.Artifact]
-	buildCache                           onceCache[[]plugin.Build]
+	buildCache                           onceCache[[]plugin.PlatformBuild]
 }
 
 // onceCache remembers the first result for each key.
@@ -65,9 +65,9 @@ func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
 }
 
 // installedBuilds returns the builds for a platform of the plugins on this computer.
-func (c *Composer) installedBuilds(goos, goarch string) ([]plugin.Build, error) {
-	return c.buildCache.get(goos+"/"+goarch, func() ([]plugin.Build, error) {
-		builds, leftOut, err := c.Catalog.BuildsFor(goos, goarch)
+func (c *Composer) installedBuilds(goos, goarch string) ([]plugin.PlatformBuild, error) {
+	return c.buildCache.get(goos+"/"+goarch, func() ([]plugin.PlatformBuild, error) {
+		builds, leftOut, err := c.Catalog.VendorBuildsFor(goos, goarch)
 		for _, why := range leftOut {
 			c.Notef("warning: %s", why)
 		}
@@ -80,7 +80,7 @@ type Recipe struct {
 	artifact.Contents
 	composer *Composer
 	stock    *artifact.Artifact
-	builds   []plugin.Build
+	builds   []plugin.PlatformBuild
 }
 
 func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
@@ -98,7 +98,7 @@ func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
 func (r Recipe) availablePlugins() []wire.MachinePlugin {
 	all := slices.Clone(r.stock.Plugins)
 	for _, b := range r.builds {
-		all = append(all, b.Plugin())
+		all = append(all, b.AsMachinePlugin())
 	}
 	return all
 }
@@ -190,13 +190,13 @@ func (r Recipe) pack() (*artifact.Artifact, error) {
 	}
 
 	for _, b := range r.builds {
-		if !slices.Contains(r.Plugins, b.Plugin()) {
+		if !slices.Contains(r.Plugins, b.AsMachinePlugin()) {
 			continue
 		}
-		if build.Files[b.Entry.File], err = r.composer.Catalog.ReadBuild(b); err != nil {
+		if build.Files[b.LockEntry.FileName], err = r.composer.Catalog.ReadVerifiedBuild(b); err != nil {
 			return nil, err
 		}
-		locked = locked.With(b.Entry)
+		locked = locked.With(b.LockEntry)
 	}
 
 	if build.Files[artifact.Lock], err = locked.Encode(); err != nil {
@@ -216,7 +216,7 @@ func (r Recipe) Signed() (*artifact.Artifact, error) {
 	return r.composer.signedCache.get(packed.ID, func() (*artifact.Artifact, error) {
 		key, release, err := r.composer.SigningKey()
 		if f := fault.Of(err); f != nil {
-			return nil, fault.New(f.Exit, f.Code, "agent version %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
+			return nil, fault.New(f.ExitStatus, f.Code, "agent version %s must be signed with your key: %s", r.Contents, f.Msg).WithHint("%s", f.Hint)
 		}
 		defer release()
 		return packed.SignedWith(key)

@@ -158,7 +158,7 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	if _, err := Find([]string{"/nonexistent"}, "linux", "amd64", trusted); fault.Of(err).Code != "no_artifact" {
 		t.Errorf(`Find: got %v, want code "no_artifact"`, err)
 	}
-	if _, err := Find(nil, "plan9", "amd64", trusted); fault.Of(err).Exit != fault.Refused ||
+	if _, err := Find(nil, "plan9", "amd64", trusted); fault.Of(err).ExitStatus != fault.Refused ||
 		!strings.Contains(err.Error(), "unsupported platform plan9/amd64") {
 		t.Errorf(`Find: got %v, want exit fault.Refused and an error containing "unsupported platform plan9/amd64"`, err)
 	}

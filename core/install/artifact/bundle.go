@@ -151,7 +151,7 @@ func shellQuote(s string) string {
 
 // OpenBundle reads the artifact in a bundle, and verifies its signature and the hash of its archive.
 func OpenBundle(path string, signers Signers) (*Artifact, error) {
-	f, err := textfile.Open(path)
+	f, err := textfile.OpenInterruptible(path)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the bundle: %w", err)
 	}

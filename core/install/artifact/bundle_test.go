@@ -62,7 +62,7 @@ func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
 		"signature does not match":      bytes.Replace(content, []byte(`"1.0.0"`), []byte(`"9.0.0"`), 1),
 	} {
 		if _, err := readBundle("f", bytes.NewReader(bad), b.ArtifactSigners); err == nil ||
-			fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), words) {
+			fault.Of(err).ExitStatus != fault.Refused || !strings.Contains(err.Error(), words) {
 			t.Errorf("want a refusal with %q, got %v", words, err)
 		}
 	}

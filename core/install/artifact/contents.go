@@ -137,7 +137,7 @@ func NewerPlugin(a, b string) bool {
 	if versionPattern().MatchString(a) && versionPattern().MatchString(b) {
 		return Newer(a, b)
 	}
-	return nameset.Compare(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
+	return nameset.CompareNatural(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
 }
 
 // AllowedLosses has the names of the plugins that a person allows an update to remove or to downgrade.

@@ -187,7 +187,7 @@ func refusedError(path, format string, args ...any) *fault.Error {
 
 // ReadFile reads a file. It fails if the file is longer than `limit` bytes.
 func ReadFile(path string, limit int64) ([]byte, error) {
-	f, err := textfile.Open(path)
+	f, err := textfile.OpenInterruptible(path)
 	if err != nil {
 		return nil, err
 	}

@@ -148,7 +148,7 @@ func LoadSigners(path string) (Signers, error) {
 
 // LoadSignKey reads an unencrypted private key in OpenSSH's format.
 func LoadSignKey(path string) (ssh.Signer, error) {
-	b, err := textfile.ReadFile(path, maxManifest)
+	b, err := textfile.ReadDecoded(path, maxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signing key: %w", err)
 	}

@@ -31,7 +31,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Script is the content of agentpath.GuardFile.
+// Script is the content of agentpath.CrashGuardFile.
 //
 //go:embed guard.sh
 var Script []byte
@@ -46,7 +46,7 @@ const (
 
 // RepairScript writes the script unless the file already has this content.
 func RepairScript(data string) error {
-	file := filepath.Join(data, agentpath.GuardFile)
+	file := filepath.Join(data, agentpath.CrashGuardFile)
 	if have, err := durable.ReadPrivate(file, int64(len(Script))); err == nil && bytes.Equal(have, Script) {
 		return nil
 	}

@@ -69,7 +69,7 @@ func (m *machine) addVersion(link, program string) string {
 
 func (m *machine) guard(args ...string) {
 	m.t.Helper()
-	out, err := exec.Command("/bin/sh", append([]string{m.path(agentpath.GuardFile)}, args...)...).CombinedOutput()
+	out, err := exec.Command("/bin/sh", append([]string{m.path(agentpath.CrashGuardFile)}, args...)...).CombinedOutput()
 	if err != nil {
 		m.t.Fatalf("guard %v: %v: %s", args, err, out)
 	}

@@ -94,7 +94,7 @@ func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered b
 
 // WriteGuard writes the script that the service runs around the agent. A change needs no restart.
 func (s *Service) WriteGuard(ctx context.Context) error {
-	return s.writePrivate(ctx, agentpath.GuardFile, crashguard.Script)
+	return s.writePrivate(ctx, agentpath.CrashGuardFile, crashguard.Script)
 }
 
 // WriteRecord writes the service record.

@@ -33,7 +33,7 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 // listSiblingsScript lists the other installations whose data directories are siblings of $1. $2 is the home
 // directory. The script exits with status exitUnitTaken if an installation under a different XDG_DATA_HOME already
 // uses the default unit name.
-const listSiblingsScript = agentpath.UnitDataFunc + `
+const listSiblingsScript = agentpath.UnitDataDirShellFunc + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
 for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`

@@ -127,13 +127,13 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		o.manager = record.Manager
 	}
 
-	managers := plugin.ServiceManagerList{Names: []string{o.manager}}
+	managers := plugin.ServiceManagerList{UsableNames: []string{o.manager}}
 	if o.manager == "" {
 		all, _, err := c.Discover()
 		if err != nil {
 			return wire.Registered{}, err
 		}
-		managers = plugin.ServiceManagers(all, facts.OS, facts.Arch)
+		managers = plugin.ListServiceManagers(all, facts.OS, facts.Arch)
 	}
 
 	var warnings []string
@@ -165,7 +165,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		return wire.Registered{}, err
 	}
 
-	doc, err := register(ctx, s, filepath.Base(c.Dirs[0].Path), record)
+	doc, err := register(ctx, s, filepath.Base(c.SearchDirs[0].Path), record)
 	doc.Caveats = append(doc.Caveats, warnings...)
 	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
 	return doc, cmp.Or(err, flushErr)
@@ -188,16 +188,16 @@ func PluginsIn(dir, data, version string, log io.Writer) *plugin.Catalog {
 }
 
 func newCatalog(program, data, version string, level hclog.Level, log io.Writer) *plugin.Catalog {
-	c := plugin.ForMachine(program, PluginSocketDir(data))
-	c.Version = version
+	c := plugin.MachineCatalog(program, PluginSocketDir(data))
+	c.FleetVersion = version
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "service", Level: level, Output: log})
-	c.Stderr = plugin.StderrLog{DataDir: data}
+	c.PluginStderr = plugin.StderrLog{AgentDataDir: data}
 	return c
 }
 
 // PluginSocketDir returns the directory for the sockets of plugins. Remove it after they have exited.
 func PluginSocketDir(data string) string {
-	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketBase(dir) {
+	if dir := filepath.Join(data, "plugin"); plugin.FitsSocketPathLimit(dir) {
 		return dir
 	}
 	return "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())

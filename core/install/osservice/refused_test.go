@@ -15,7 +15,7 @@ import (
 
 func TestNoManagerSaysWhy(t *testing.T) {
 	const refusal = "launchd: other accounts can write to /opt/lib"
-	for want, managers := range map[string]plugin.ServiceManagerList{refusal: {Refused: []string{refusal}}, "fleet has no plugin for this system": {}} {
+	for want, managers := range map[string]plugin.ServiceManagerList{refusal: {RefusedWithReasons: []string{refusal}}, "fleet has no plugin for this system": {}} {
 		_, _, err := Launcher{}.LaunchBest(t.Context(), managers, agentpath.ScopeUser)
 		if err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -29,8 +29,8 @@ func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 		interrupt()
 		return nil, errors.New("the plugin exited")
 	}}
-	_, _, err := launcher.LaunchBest(ctx, plugin.ServiceManagerList{Names: []string{"systemd", "plain"}}, agentpath.ScopeUser)
-	if err == nil || fault.Of(err).Exit != fault.Interrupted {
+	_, _, err := launcher.LaunchBest(ctx, plugin.ServiceManagerList{UsableNames: []string{"systemd", "plain"}}, agentpath.ScopeUser)
+	if err == nil || fault.Of(err).ExitStatus != fault.Interrupted {
 		t.Errorf("got %v, want an interrupt", err)
 	}
 }
@@ -57,7 +57,7 @@ func TestFailedDetectIsNamed(t *testing.T) {
 		Warnf:   func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
 	}
 
-	_, _, err := launcher.LaunchBest(t.Context(), plugin.ServiceManagerList{Names: []string{"acme", "plain"}}, agentpath.ScopeUser)
+	_, _, err := launcher.LaunchBest(t.Context(), plugin.ServiceManagerList{UsableNames: []string{"acme", "plain"}}, agentpath.ScopeUser)
 	if err != nil || !strings.Contains(warning, "acme failed: panic: a bug") {
 		t.Errorf("got %v, and the warning %q", err, warning)
 	}

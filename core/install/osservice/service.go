@@ -29,7 +29,7 @@ type Manager interface {
 // LaunchFunc returns a function that starts the named service manager plugin from the catalog.
 func LaunchFunc(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, error) {
 	return func(ctx context.Context, name string) (Manager, error) {
-		s, err := c.LaunchService(ctx, name)
+		s, err := c.LaunchServiceManager(ctx, name)
 		if err != nil {
 			return nil, err // returning s would produce a non-nil interface that holds a nil pointer
 		}
@@ -50,7 +50,7 @@ type Launcher struct {
 // LaunchBest starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
 // stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
 func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManagerList, scope string) (Manager, sdk.Detection, error) {
-	names := managers.Names
+	names := managers.UsableNames
 	type candidate struct {
 		manager   Manager
 		detection sdk.Detection
@@ -74,7 +74,7 @@ func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManager
 	interrupted := ctx.Err()
 	best := -1
 
-	why := slices.Clone(managers.Refused)
+	why := slices.Clone(managers.RefusedWithReasons)
 	for i, c := range all {
 		switch {
 		case interrupted != nil:

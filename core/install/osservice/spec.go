@@ -29,7 +29,7 @@ func Spec(d agentpath.Dirs, scope, account string) sdk.Spec {
 	return sdk.Spec{Name: serviceName, Scope: sdk.Scope(scope), User: account,
 		Argv:    []string{path.Join(d.Data, agentpath.CurrentLink, "agentd"), "run", "--data", d.Data, "--runtime", d.Runtime},
 		DataDir: d.Data, RuntimeDir: d.Runtime, LogFile: path.Join(d.Data, agentpath.ServiceLogFile),
-		Latch: path.Join(d.Data, agentpath.LatchFile), StartTimeout: startTimeout, StopTimeout: stopTimeout}
+		Latch: path.Join(d.Data, agentpath.StopLatchFile), StartTimeout: startTimeout, StopTimeout: stopTimeout}
 }
 
 // NewRecord builds the service record, which says how the service was registered. Register saves the record in the

@@ -31,7 +31,7 @@ func (h Host) UploadPrograms(ctx context.Context, server *artifact.Artifact) (st
 		packer.Write(unpacked.Files[name])
 		packer.Close()
 		script := hostshell.Script{Body: uploadScript, Args: []string{name}, Stdin: &packed, StdinSize: int64(packed.Len()), Timeout: stepTimeout}
-		if _, err := hostshell.OutputOf(h.RootShell.Run(ctx, script)); err != nil {
+		if _, err := hostshell.StdoutOrError(h.RootShell.Run(ctx, script)); err != nil {
 			return "", fmt.Errorf("cannot upload %s: %w", name, err)
 		}
 	}

@@ -51,7 +51,7 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 		return in, in.CheckReplaceable()
 	}
 
-	out, err := hostshell.OutputOf(h.asRoot(ctx, installationScript, s.PlanedPath))
+	out, err := hostshell.StdoutOrError(h.asRoot(ctx, installationScript, s.PlanedPath))
 	if err != nil {
 		return in, fmt.Errorf("cannot read the server's version: %w", err)
 	}
@@ -132,7 +132,7 @@ func (in Installation) CheckUpgrade(version string) error {
 
 // BackUp writes a backup with the installed programs, and returns its path on the host.
 func (h Host) BackUp(ctx context.Context, in Installation) (string, error) {
-	path, err := hostshell.OutputOf(h.asRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
+	path, err := hostshell.StdoutOrError(h.asRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
 	if err != nil {
 		return "", fmt.Errorf("cannot back up the server, so it was not upgraded: %w", err)
 	}

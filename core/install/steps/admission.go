@@ -28,7 +28,7 @@ func (inst *Installation) ReadAdmission(ctx context.Context) (Admission, error) 
 	if !inst.DiskState.HasCredential {
 		return Admission{}, nil
 	}
-	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
+	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
 	lines := strings.Split(string(b), "\n")
 	if err != nil || len(lines) < 3 || !wire.IsMachineID(lines[0]) {
 		return Admission{}, err

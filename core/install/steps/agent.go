@@ -197,7 +197,7 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 	defer cancel()
 
 	before, err := inst.statusThen(ctx, func(a Agent) error { return request(ctx, a) })
-	if before.StartedAt == nil || (err != nil && fault.Of(err).Exit != fault.Unreachable) {
+	if before.StartedAt == nil || (err != nil && fault.Of(err).ExitStatus != fault.Unreachable) {
 		return err
 	}
 

@@ -36,7 +36,7 @@ func (inst *Installation) ReadCurrent(ctx context.Context) (StoredVersion, error
 
 // ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
 func (inst *Installation) ReadStored(ctx context.Context, dir string) (StoredVersion, error) {
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{dir}, Body: readVersionScript, MaxStdout: 2 * artifact.MaxLockSize})
+	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{dir}, Body: readVersionScript, MaxStdout: 2 * artifact.MaxLockSize})
 	if err != nil {
 		return StoredVersion{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
 	}

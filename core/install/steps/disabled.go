@@ -46,7 +46,7 @@ func (inst *Installation) maskedFile(ctx context.Context) string {
 	for _, w := range inst.serviceState.Written {
 		script.Args = append(script.Args, w.Path)
 	}
-	out, _ := inst.Remote.RunChecked(ctx, false, script)
+	out, _ := inst.Remote.RunForOutput(ctx, false, script)
 	return string(out)
 }
 

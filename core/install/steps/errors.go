@@ -15,7 +15,7 @@ func HasCode(err error, code string) bool { return err != nil && fault.Of(err).C
 // UnknownAtPlane reports whether err means that the plane has no such machine, or has deleted it.
 func UnknownAtPlane(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (f.Code == wire.CodeDeleted || f.Exit == fault.NotFound)
+	return f != nil && (f.Code == wire.CodeDeleted || f.ExitStatus == fault.NotFound)
 }
 
 // AddHint adds a line to the hint of an error.
@@ -27,7 +27,7 @@ func AddHint(err error, advice string) error {
 // AgentdError converts a failed agentd run to an error. It keeps the message and exit code, and drops the
 // hint.
 func AgentdError(res *hostshell.Result) error {
-	text, _, _ := strings.Cut(strings.TrimSpace(res.Stderr), "\nhint: ")
+	text, _, _ := strings.Cut(strings.TrimSpace(res.StderrTail), "\nhint: ")
 	text = text[strings.LastIndexByte(text, '\n')+1:]
 	if text == "" {
 		return res.Err()

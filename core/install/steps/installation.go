@@ -27,7 +27,7 @@ type Installation struct {
 	setup  *Setup
 	Conn   Connection
 	Facts  *hostshell.Facts
-	Remote *hostshell.Remote // runs scripts over conn, also as root, and serves the plugins
+	Remote *hostshell.PluginHost // runs scripts over conn, also as root, and serves the plugins
 	Scope  string
 	Dirs   agentpath.Dirs
 
@@ -48,7 +48,7 @@ type Installation struct {
 
 // NewInstallation describes the installation in dirs. It reads nothing, and the directories need not exist.
 func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs agentpath.Dirs) *Installation {
-	remote := hostshell.NewRemote(conn, facts)
+	remote := hostshell.NewPluginHost(conn, facts)
 	remote.Phase = sdk.PhaseChange
 	remote.Scope = sdk.Scope(scope)
 	remote.DataDir = dirs.Data
@@ -124,10 +124,10 @@ true`
 func (inst *Installation) ReadState(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{
-		Args:  []string{inst.Dirs.Data},
-		Input: []byte(hex.EncodeToString(id[:]) + "\n"),
-		Body:  installationScript,
+	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{
+		Args:        []string{inst.Dirs.Data},
+		InlineStdin: []byte(hex.EncodeToString(id[:]) + "\n"),
+		Body:        installationScript,
 	})
 	if err != nil {
 		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
@@ -185,7 +185,7 @@ chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
 
-	if _, err := inst.Remote.RunChecked(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
+	if _, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
 	}
 
@@ -195,7 +195,7 @@ chmod go+x "$p"
 // CheckSudo checks whether sudo works, but only if the scope requires root.
 func CheckSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
 	if scope == agentpath.ScopeSystem && facts.UID != 0 {
-		facts.CanSudo, err = conn.HasPasswordlessSudo(ctx)
+		facts.HasPasswordlessSudo, err = conn.HasPasswordlessSudo(ctx)
 	}
 	return err
 }

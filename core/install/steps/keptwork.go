@@ -31,7 +31,7 @@ done`
 
 // SaveKeptWork keeps RemoveFiles from deleting the work that the agent has moved aside.
 func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
-	out, err := inst.Remote.RunChecked(ctx, inst.Scope == agentpath.ScopeSystem, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
+	out, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}

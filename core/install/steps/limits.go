@@ -45,7 +45,7 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 		return false, nil
 	}
 
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{file}, Body: limitsScript})
+	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{file}, Body: limitsScript})
 	if err != nil {
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
@@ -79,7 +79,7 @@ func (inst *Installation) removeLimits(ctx context.Context) error {
 
 // removeAsRoot removes a file, and its directory if that is empty.
 func (inst *Installation) removeAsRoot(ctx context.Context, file string) error {
-	if _, err := inst.Remote.RunChecked(ctx, true, hostshell.Script{
+	if _, err := inst.Remote.RunForOutput(ctx, true, hostshell.Script{
 		Args: []string{file},
 		Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`,
 	}); err != nil {

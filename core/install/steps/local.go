@@ -51,7 +51,7 @@ func (l Local) openInstallation(ctx context.Context, p *Progress, lockAndRead fu
 // findInstallation returns the installation in l.Dirs, neither locked nor read.
 func (l Local) findInstallation(ctx context.Context, env *Setup) (*Installation, error) {
 	conn := localConnection{sessionID: l.SessionID}
-	facts, err := conn.Facts(ctx)
+	facts, err := conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -61,11 +61,11 @@ func (l Local) findInstallation(ctx context.Context, env *Setup) (*Installation,
 		return nil, err
 	}
 
-	if rival := all.ConflictingHost(HostOf(facts), l.Dirs.Data); rival != "" {
+	if rival := all.OtherHostRunning(HostOf(facts), l.Dirs.Data); rival != "" {
 		return nil, errHostConflict(rival, l.Dirs.Data)
 	}
 
-	record, err := osservice.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
+	record, err := osservice.ReadRecord(ctx, hostshell.NewPluginHost(conn, facts), l.Dirs.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 }
 
 func (l Local) checkMayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
-	if inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0 && !inst.Facts.CanSudo {
+	if inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0 && !inst.Facts.HasPasswordlessSudo {
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
 	}

@@ -17,8 +17,8 @@ type localConnection struct {
 }
 
 func (c localConnection) HasPasswordlessSudo(ctx context.Context) (bool, error) {
-	facts, err := c.Facts(ctx, hostshell.AskSudo)
-	return err == nil && facts.CanSudo, err
+	facts, err := c.CollectFacts(ctx, hostshell.CheckPasswordlessSudo)
+	return err == nil && facts.HasPasswordlessSudo, err
 }
 
 func (localConnection) Destination() Destination { return Destination{} }

@@ -32,7 +32,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 		return err
 	}
 
-	managers := plugin.ServiceManagerList{Names: []string{want}}
+	managers := plugin.ServiceManagerList{UsableNames: []string{want}}
 	if want == "" {
 		managers = inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
@@ -119,8 +119,8 @@ func (inst *Installation) serviceFor(m osservice.Manager) *osservice.Service {
 	s := &osservice.Service{Manager: m, Host: inst.Remote.ForPlugin(m.Description()), Spec: inst.spec(), WriteFile: inst.writeFile}
 	if inst.Facts.UID != 0 {
 		s.TrySudo = func(ctx context.Context) (_ bool, err error) {
-			inst.Facts.CanSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
-			return inst.Facts.CanSudo, err
+			inst.Facts.HasPasswordlessSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
+			return inst.Facts.HasPasswordlessSudo, err
 		}
 	}
 	return s

@@ -20,8 +20,8 @@ func TestInstallStepsAreFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		inst := withTwoVersions(t, &Setup{})
 		data := disk.Watch(inst.Dirs.Data)
-		if _, err := inst.Remote.RunChecked(t.Context(), false,
-			hostshell.Script{Body: installationScript, Args: []string{data}, Input: []byte("id\n")}); err != nil {
+		if _, err := inst.Remote.RunForOutput(t.Context(), false,
+			hostshell.Script{Body: installationScript, Args: []string{data}, InlineStdin: []byte("id\n")}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(filepath.Join(data, agentpath.InstallationFile))

@@ -36,7 +36,7 @@ func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
 
 // findServiceScript prints the service manager and the service file for the installation in $1. $2 is the
 // directory of systemd's units.
-const findServiceScript = agentpath.UnitDataFunc + `
+const findServiceScript = agentpath.UnitDataDirShellFunc + `
 for f in "$2"/fleet-agent*.service; do
   [ "$(unit_data "$f")" != "$1" ] || { printf 'systemd %s' "${f##*/}"; exit; }
 done
@@ -52,7 +52,7 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 		units = "/etc/systemd/system"
 	}
 
-	out, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: findServiceScript, MaxStdout: 4 << 10})
+	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: findServiceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func (inst *Installation) recordFromPlugins(ctx context.Context) *wire.ServiceRe
 		return nil
 	}
 
-	for _, name := range inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).Names {
+	for _, name := range inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).UsableNames {
 		m, err := inst.setup.LaunchManager(ctx, name)
 		if err != nil {
 			continue
@@ -108,7 +108,7 @@ func usableRuntime(dir string, f *hostshell.Facts) bool {
 	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
 		return f.HasRunUserDir && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
 	}
-	if rest, ok := strings.CutPrefix(dir, agentpath.SharedRuntimePrefix); ok {
+	if rest, ok := strings.CutPrefix(dir, agentpath.TmpRuntimeDirPrefix); ok {
 		return strings.HasPrefix(rest, fmt.Sprintf("%d-", f.UID))
 	}
 	return path.IsAbs(dir)

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// LockAndReadToRemove is like lockAndRead, but it also accepts a full disk, and finds a service without a record.
+// LockAndReadToRemove is like readStdinKeepLock, but it also accepts a full disk, and finds a service without a record.
 func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	// On a full disk, continue without the lock: nobody can take it, and an uninstall frees space.
 	err := inst.waitForLock(ctx)
@@ -36,7 +36,7 @@ func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	return err
 }
 
-// checkFallbackScript is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackDir.
+// checkFallbackScript is the start of a script. $1 is the data directory, and $3 is the directory from agentpath.Dirs.FallbackWriteDir.
 // Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
 // owner.
 const checkFallbackScript = `
@@ -76,7 +76,7 @@ echo "$w $s"`
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
 func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
-	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackDir(inst.Facts.GOOS)}, Body: countWorkScript})
+	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)}, Body: countWorkScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -179,7 +179,7 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 // RemoveFiles removes the files of the installation. Sessions that still run keep their
 // open files but lose their directory.
 func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error) {
-	fallback := inst.Dirs.FallbackDir(inst.Facts.GOOS)
+	fallback := inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)
 	if fallback == inst.Dirs.Runtime {
 		fallback = ""
 	}
@@ -189,7 +189,7 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 		inst.Dirs.Runtime = inst.Dirs.Data
 	}
 
-	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: checkFallbackScript + flushFunction + rmtree.ShellFunc + `
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: checkFallbackScript + flushFunction + rmtree.RemoveTreeShellFunc + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
 [ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null
@@ -198,7 +198,7 @@ p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}
 
-	if _, err := inst.Remote.RunChecked(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
+	if _, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
 	}
 

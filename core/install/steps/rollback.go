@@ -129,7 +129,7 @@ cat manifest.json`
 
 // verifyPrevious returns the previous version if it exists and is unaltered.
 func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtifact, error) {
-	b, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousVersionScript})
+	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousVersionScript})
 	if err != nil {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
 	}

@@ -90,7 +90,7 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 	var outcome ServiceOutcome
 	script := hostshell.Script{Body: serviceStepScript, Timeout: serviceTimeout,
 		Args: append([]string{inst.Dirs.Data, inst.Dirs.Runtime, programs}, args...)}
-	out, err := inst.Remote.RunChecked(ctx, false, script)
+	out, err := inst.Remote.RunForOutput(ctx, false, script)
 	if err == nil {
 		err = json.Unmarshal(out, &outcome)
 	}
@@ -155,7 +155,7 @@ func (inst *Installation) rereadService(ctx context.Context) error {
 func (inst *Installation) applyFromWorkstation(
 	ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker,
 ) (ServiceOutcome, error) {
-	if inst.lacksRoot() && !inst.Facts.CanSudo {
+	if inst.lacksRoot() && !inst.Facts.HasPasswordlessSudo {
 		return onMachine, nil
 	}
 
@@ -200,8 +200,8 @@ func (inst *Installation) logFailure(ctx context.Context, failure error) {
 	var entry bytes.Buffer
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: printable.NewWriter(&entry)})
 	log.Error("cannot update the service files", "error", failure)
-	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, Input: entry.Bytes()}
-	if _, err := inst.Remote.RunChecked(ctx, false, script); err != nil {
+	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, InlineStdin: entry.Bytes()}
+	if _, err := inst.Remote.RunForOutput(ctx, false, script); err != nil {
 		inst.setup.Verbosef("cannot write the agent's log: %v", err)
 	}
 }

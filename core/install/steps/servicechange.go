@@ -104,7 +104,7 @@ func (c *serviceChange) startScriptError(ctx context.Context) string {
 		startsAgent := len(c.next.Files) == 1 || bytes.Contains(f.Content, []byte(c.next.Spec.Argv[0]))
 		takesVerbs := slices.Contains(c.next.Record.Start, f.Path)
 		if isScript && startsAgent && !takesVerbs {
-			out, _ := c.inst.Remote.RunChecked(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
+			out, _ := c.inst.Remote.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
 			return string(bytes.TrimSpace(out))
 		}
 	}

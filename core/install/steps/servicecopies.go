@@ -98,7 +98,7 @@ func (inst *Installation) readSavedLayouts(ctx context.Context) ([]savedLayout, 
 	}
 
 	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.savedLayoutFile()}, MaxStdout: maxJournal}
-	b, err := inst.Remote.RunChecked(ctx, true, script)
+	b, err := inst.Remote.RunForOutput(ctx, true, script)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
 	}

@@ -363,7 +363,7 @@ while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
 // unwritableWarning returns a warning if the new files cannot be written, as with a read-only /etc.
 func (c *serviceChange) unwritableWarning(ctx context.Context) *wire.Blocker {
 	for _, f := range c.next.Files {
-		out, _ := c.inst.Remote.RunChecked(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
+		out, _ := c.inst.Remote.RunForOutput(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
 		if len(out) > 0 {
 			return outdatedWarning(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
 		}

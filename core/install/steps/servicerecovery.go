@@ -69,7 +69,7 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
 
 	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
-	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.LatchFile)
+	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.StopLatchFile)
 	s, err := c.openService(ctx, l)
 	if err != nil {
 		return err

@@ -14,14 +14,14 @@ import (
 
 // HostOf returns what tells this host from others that share its home directory.
 func HostOf(f *hostshell.Facts) agentpath.Host {
-	return agentpath.Host{MachineDigest: agentpath.MachineDigest(f.MachineID), Name: f.HostName}
+	return agentpath.Host{OSMachineIDDigest: agentpath.OSMachineIDDigest(f.OSMachineID), Name: f.HostName}
 }
 
 // Sites describes where the account's installations are on a host, or where they would be created.
 type Sites struct {
 	DirsByScope     map[string]agentpath.Dirs // by scope
 	OtherHosts      agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
-	ConflictingHost string                    // the name of another host that is using the same directory (see agentpath.Survey.ConflictingHost)
+	ConflictingHost string                    // the name of another host that is using the same directory (see agentpath.Survey.OtherHostRunning)
 }
 
 // in() returns the installation directories for a scope. It fails if another host is using them.
@@ -63,34 +63,34 @@ func DefaultScope(f *hostshell.Facts) string {
 // Otherwise agentd would refuse to run here.
 func (inst *Installation) ClaimForHost(ctx context.Context) error {
 	h := HostOf(inst.Facts)
-	if !agentpath.IsPerHostDir(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.MachineDigest {
+	if !agentpath.IsPerHostDir(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.OSMachineIDDigest {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), h.FileContent(), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), h.FileContent(), 0o600, false)
 	return err
 }
 
 // RecordSharedHome records that this host shares its home directory with other hosts. It returns a note for the step's
 // progress line.
 func (inst *Installation) RecordSharedHome(ctx context.Context, others agentpath.Survey) (note string, err error) {
-	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).MachineDigest {
+	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).OSMachineIDDigest {
 		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + inst.Dirs.Data, nil
 	}
 	if len(others) == 0 || inst.Scope != agentpath.ScopeUser {
 		return "", nil
 	}
 
-	_, err = inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedFile},
+	_, err = inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedHomeMarkerFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
 	if err == nil {
-		_, err = inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.HostFile), HostOf(inst.Facts).FileContent(), 0o600, false)
+		_, err = inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), HostOf(inst.Facts).FileContent(), 0o600, false)
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)
 	}
 
 	note = "; the home directory is shared with another host, whose installation is in "
-	if i := slices.IndexFunc(others, func(c agentpath.Candidate) bool { return c.LastHost.MachineDigest == "" }); i >= 0 {
+	if i := slices.IndexFunc(others, func(c agentpath.FoundInstallation) bool { return c.LastHost.OSMachineIDDigest == "" }); i >= 0 {
 		return note + others[i].DataDir + "; update that machine, because its agent is old and might start on the wrong host", nil
 	}
 

@@ -48,10 +48,10 @@ func linkArgs(m *artifact.Manifest) []string {
 
 // IsIntact reports whether the version directory exists and all its files match the signed manifest. The hashes
 // are computed on the machine (R3).
-func IsIntact(ctx context.Context, h *hostshell.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
+func IsIntact(ctx context.Context, h *hostshell.PluginHost, dataDir string, a *artifact.Artifact) (bool, error) {
 	res, err := h.RunScript(ctx, hostshell.Script{
-		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.ManifestBytes)}, linkArgs(a.Manifest)...),
-		Input: []byte(a.Manifest.ChecksumList() + a.ID + "  " + artifact.ManifestFile + "\n"),
+		Args:        append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.ManifestBytes)}, linkArgs(a.Manifest)...),
+		InlineStdin: []byte(a.Manifest.ChecksumList() + a.ID + "  " + artifact.ManifestFile + "\n"),
 		Body: HashFunctions + `
 cd "$1" 2>/dev/null || exit 92
 shift 2
@@ -94,8 +94,8 @@ func ArchivePath(data string, art *artifact.Artifact) string {
 
 // SendArchive removes what earlier uploads have left, and sends the archive.
 func (inst *Installation) SendArchive(ctx context.Context, art *artifact.Artifact) (how string, err error) {
-	_, err = inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
-		Body: rmtree.ShellFunc + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
+	_, err = inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
+		Body: rmtree.RemoveTreeShellFunc + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
 	}
@@ -110,8 +110,8 @@ func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) er
 		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID,
 			ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
 			linkArgs(art.Manifest)...),
-		Input: []byte(art.Manifest.ChecksumList()),
-		Body: HashFunctions + rmtree.ShellFunc + `
+		InlineStdin: []byte(art.Manifest.ChecksumList()),
+		Body: HashFunctions + rmtree.RemoveTreeShellFunc + `
 umask 022
 u=$1/.unpack-$4
 v=$1/$2

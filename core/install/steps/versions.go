@@ -20,7 +20,7 @@ swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" 
 // SetCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
 // target.
 func (inst *Installation) SetCurrent(ctx context.Context, id string) error {
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
+	_, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
 set -e
 cd "$1"
 [ -x "versions/$2/agentd" ]
@@ -40,13 +40,13 @@ flush .`})
 
 // isCurrent reports whether the `current` symlink points at the given version now.
 func (inst *Installation) isCurrent(ctx context.Context, id string) bool {
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: `[ "$(readlink "$1/current")" = "versions/$2" ]`})
+	_, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: `[ "$(readlink "$1/current")" = "versions/$2" ]`})
 	return err == nil
 }
 
 // setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
 func (inst *Installation) setPrevious(ctx context.Context, id string) error {
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
+	_, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapFunction + `
 set -e
 cd "$1"
 if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi
@@ -60,7 +60,7 @@ flush .`})
 // recordRollback makes the agent warn that the machine has left a version which did not keep running (see crashguard.LastRollback).
 func (inst *Installation) recordRollback(ctx context.Context, left, runs string) {
 	args := []string{inst.Dirs.Data, crashguard.FormatExitRollback(left, runs), crashguard.RollbackLink}
-	if _, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
+	if _, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
 		inst.setup.Verbosef("cannot record that the version failed: %v", err)
 	}
 }
@@ -130,7 +130,7 @@ func (inst *Installation) PruneVersions(ctx context.Context) {
 		return
 	}
 
-	_, err := inst.Remote.RunChecked(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: rmtree.ShellFunc + `
+	_, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: rmtree.RemoveTreeShellFunc + `
 cd "$1/versions" || exit 1
 c=$(readlink ../current) && [ -n "$c" ] || exit 1
 p=$(readlink ../previous)

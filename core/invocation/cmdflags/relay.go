@@ -7,16 +7,16 @@ type RelayOptions struct {
 	ViaDepot        bool
 	FallBackToDepot bool
 	FallBackGiven   bool // so that --or-depot=false can turn off automatic relays
-	SignKey         string
+	SignKeyFile     string
 }
 
 // Flags returns the flags that RelayOptionsOf reads.
 func (o *RelayOptions) Flags() command.Flags {
 	return command.Flags{
 		command.Bool(&o.FallBackToDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").
-			Env("FLEET_OR_DEPOT").SetAnywhere(&o.FallBackGiven),
+			Env("FLEET_OR_DEPOT").TrackSet(&o.FallBackGiven),
 		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
-		command.String(&o.SignKey, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
+		command.String(&o.SignKeyFile, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
 	}
 }
 

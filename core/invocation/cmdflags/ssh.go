@@ -10,8 +10,8 @@ import (
 func SSHFlags(into *sshconfig.Flags) command.Flags {
 	return command.Flags{
 		command.String(&into.ConfigFile, "F", "", "ssh configuration `FILE`"),
-		command.Strings(&into.Identities, "i", "identity `FILE`; may be given more than once"),
-		command.String(&into.Jump, "J", "", "jump `HOST`"),
+		command.Strings(&into.IdentityFiles, "i", "identity `FILE`; may be given more than once"),
+		command.String(&into.ProxyJump, "J", "", "jump `HOST`"),
 		PortFlag(&into.Port),
 		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
 		command.String(&into.Transport, "transport", "", "connect with the transport plugin `NAME` (see fleet plugin ls)"),

@@ -13,9 +13,9 @@ type Call struct {
 	Factory *Factory
 }
 
-// Run adapts a function for use as a command.Command's Run. In strict mode, the function's context makes lookups accept
+// AdaptRun adapts a function for use as a command.Command's AdaptRun. In strict mode, the function's context makes lookups accept
 // only exact machine names.
-func Run(run func(context.Context, *Call) error) func(context.Context, *command.Call) error {
+func AdaptRun(run func(context.Context, *Call) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		if c.Strict {
 			ctx = lookup.WithExactMatch(ctx)

@@ -21,8 +21,8 @@ type clients struct {
 	planes map[planeKey]*planeclient.Client // there is a second one only if the command moves the plane
 	depots map[endpoint]*depot.Client
 
-	dialing     sync.WaitGroup     // see preconnectPlane
-	stopDialing context.CancelFunc // nil unless preconnectPlane was called
+	preconnecting    sync.WaitGroup     // see preconnectPlane
+	cancelPreconnect context.CancelFunc // nil unless preconnectPlane was called
 }
 
 // endpoint is a URL with the roots or the pin that verify it.
@@ -33,60 +33,60 @@ type planeKey struct {
 	hasAutomationToken bool // the hints of errors differ for an automation token
 }
 
-// Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
-// else the login session. A job logs in first. If the user typed the command, Connect offers to renew an expired login.
-func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
+// ConnectPlane returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
+// else the login session. A job logs in first. If the user typed the command, ConnectPlane offers to renew an expired login.
+func (f *Factory) ConnectPlane() (*localstate.Plane, *planeclient.Client, error) {
 	p, client, err := f.ConnectWithoutPrompt()
 	if fault.CodeOf(err) != wire.CodeLoginRequired {
 		f.SkipLoginOffer() // if the login expires later, the command may be using the terminal
 		return p, client, err
 	}
-	f.offerLoginOnce.Do(func() { f.renewErr = f.offerLogin() })
-	if f.renewErr != nil {
-		return nil, nil, f.renewErr
+	f.offerLoginOnce.Do(func() { f.offeredLoginErr = f.offerLogin() })
+	if f.offeredLoginErr != nil {
+		return nil, nil, f.offeredLoginErr
 	}
 	return f.ConnectWithoutPrompt()
 }
 
-// ConnectWithoutPrompt is Connect without the offer, for callers that can do without the plane.
+// ConnectWithoutPrompt is ConnectPlane without the offer, for callers that can do without the plane.
 func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, nil, err
 	}
 
-	anonymous, err := f.planeClient(p)
+	anonymous, err := f.tokenlessPlaneClient(p)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	token, err := f.token(p, anonymous)
+	token, err := f.planeToken(p, anonymous)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	client := anonymous.WithToken(token)
-	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
+	if !f.Identity.HasAutomationToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
-	if !f.Identity.HasToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
-		client.RenewWith(&f.renewal)
+	if !f.Identity.HasAutomationToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
+		client.RenewWith(&f.loginRenewal)
 	}
 
 	return p, client, nil
 }
 
-// planeClient returns the command's client, without a token.
-func (f *Factory) planeClient(p *localstate.Plane) (*planeclient.Client, error) {
-	return f.cachedClient(planeKey{endpoint{p.URL(), p.RootsPEM()}, f.Identity.HasToken()}, p.ReceiptFile())
+// tokenlessPlaneClient returns the command's client, without a token.
+func (f *Factory) tokenlessPlaneClient(p *localstate.Plane) (*planeclient.Client, error) {
+	return f.cachedPlaneClient(planeKey{endpoint{p.URL(), p.RootsPEM()}, f.Identity.HasAutomationToken()}, p.ReceiptFile())
 }
 
 // AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.
 func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, error) {
-	return f.cachedClient(planeKey{endpoint: endpoint{url, rootsPEM}}, "")
+	return f.cachedPlaneClient(planeKey{endpoint: endpoint{url, rootsPEM}}, "")
 }
 
-func (f *Factory) cachedClient(at planeKey, receiptFile string) (*planeclient.Client, error) {
+func (f *Factory) cachedPlaneClient(at planeKey, receiptFile string) (*planeclient.Client, error) {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
 
@@ -98,11 +98,11 @@ func (f *Factory) cachedClient(at planeKey, receiptFile string) (*planeclient.Cl
 		URL:             at.url,
 		RootsPEM:        at.rootsOrPin,
 		Automation:      at.hasAutomationToken,
-		Interactive:     f.call.Interactive(),
+		Interactive:     f.rootCall.Interactive(),
 		OnTokenExpiring: f.warnTokenExpiring,
 		OnRootReplaced:  f.warnRootReplaced,
 		Receipts:        receipt.Open(receiptFile),
-		Context:         f.call.Context(),
+		Context:         f.rootCall.Context(),
 	})
 	if err == nil {
 		f.clients.planes[at] = client
@@ -114,27 +114,27 @@ func (f *Factory) cachedClient(at planeKey, receiptFile string) (*planeclient.Cl
 // preconnectPlane starts connecting to the plane in the background, with a request that needs no login, so that the command's
 // first real request finds a connection ready. That request reports any failure.
 func (f *Factory) preconnectPlane(p *localstate.Plane) {
-	client, err := f.planeClient(p)
+	client, err := f.tokenlessPlaneClient(p)
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithCancel(f.call.Context())
+	ctx, cancel := context.WithCancel(f.rootCall.Context())
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
-	f.clients.stopDialing = cancel
-	f.clients.dialing.Go(func() { client.Version(ctx) })
+	f.clients.cancelPreconnect = cancel
+	f.clients.preconnecting.Go(func() { client.Version(ctx) })
 }
 
 func (f *Factory) warnTokenExpiring(t wire.Token) {
 	f.warnTokenOnce.Do(func() {
 		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
-		f.call.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+		f.rootCall.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
 	})
 }
 
 func (f *Factory) warnRootReplaced() {
 	f.warnRootOnce.Do(func() {
-		f.call.Notef("fleet: warning: this job trusts a root certificate that the plane has replaced\n" +
+		f.rootCall.Notef("fleet: warning: this job trusts a root certificate that the plane has replaced\n" +
 			"set FLEET_CA_PIN to the pin that planed ca show prints on the plane's host")
 	})
 }
@@ -143,9 +143,9 @@ func (f *Factory) warnRootReplaced() {
 func (f *Factory) changeSigner(p *localstate.Plane) planeclient.SignFunc {
 	return func(_ context.Context, nonce string, change wire.Change, touch bool) (string, error) {
 		if touch || strings.HasPrefix(p.Login().PublicKey(), "sk-") {
-			f.call.Notef("touch your security key to sign this change")
+			f.rootCall.Notef("touch your security key to sign this change")
 		}
-		return keyring.SignChange(f.call.Call, p, nonce, change, touch)
+		return keyring.SignRightsChange(f.rootCall.Call, p, nonce, change, touch)
 	}
 }
 
@@ -155,7 +155,7 @@ func (f *Factory) DepotClient(location depot.Location) *depot.Client {
 	defer f.clients.mu.Unlock()
 	at := endpoint{location.URL, location.Pin}
 	if f.clients.depots[at] == nil {
-		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
+		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.rootCall.Getenv)})
 	}
 	return f.clients.depots[at].SharedCopy()
 }
@@ -165,9 +165,9 @@ func (f *Factory) Close() {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
 
-	if f.clients.stopDialing != nil {
-		f.clients.stopDialing()
-		f.clients.dialing.Wait()
+	if f.clients.cancelPreconnect != nil {
+		f.clients.cancelPreconnect()
+		f.clients.preconnecting.Wait()
 	}
 
 	for _, client := range f.clients.planes {

@@ -34,7 +34,7 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if _, _, err := f.Connect(); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
+		if _, _, err := f.ConnectPlane(); fault.CodeOf(err) != want || fault.Of(err).ExitStatus != fault.NeedPerson {
 			t.Errorf("with a clock that is %s ahead: %v", ahead, err)
 		}
 	}

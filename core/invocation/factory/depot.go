@@ -16,7 +16,7 @@ import (
 // DepotLocation returns the team's depot, or else the one that the user chose, or nil. If the user's choice is still
 // waiting to be saved to the team, it takes precedence.
 func (f *Factory) DepotLocation() (*depot.Location, error) {
-	p, err := f.optionalPlane()
+	p, err := f.planeWithoutRootFetch()
 	if err == nil && p.Team() != nil && !p.Changes().Has(localstate.DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {
 			return new(s.Depot.Location()), nil
@@ -25,14 +25,14 @@ func (f *Factory) DepotLocation() (*depot.Location, error) {
 	return f.Dirs.Depot()
 }
 
-// ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
-func (f *Factory) ChosenDepot() (d *localstate.Depot) {
+// OpenChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func (f *Factory) OpenChosenDepot() (d *localstate.Depot) {
 	location, err := f.DepotLocation()
 	if err == nil && location != nil {
 		d, err = f.OpenDepot(*location)
 	}
 	if err != nil {
-		f.call.Notef("fleet: cannot use the depot: %s", err)
+		f.rootCall.Notef("fleet: cannot use the depot: %s", err)
 	}
 	return d
 }
@@ -45,7 +45,7 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 	}
 	usage, err := f.DepotUsageAt(ctx, *location)
 	if err != nil {
-		cmdflags.Verbosef(f.call.Call, "cannot get the depot's usage: %v", err)
+		cmdflags.Verbosef(f.rootCall.Call, "cannot get the depot's usage: %v", err)
 		return nil
 	}
 	return &usage
@@ -54,7 +54,7 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 // DepotUsageAt asks a built-in depot how full it is, with the shares of the team's limited keys.
 func (f *Factory) DepotUsageAt(ctx context.Context, location depot.Location) (depot.Usage, error) {
 	var team *teamdir.View
-	if p, err := f.optionalPlane(); err == nil {
+	if p, err := f.planeWithoutRootFetch(); err == nil {
 		team = p.Team()
 	}
 	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(location)}, team)
@@ -66,29 +66,29 @@ func (f *Factory) OpenDepot(location depot.Location) (*localstate.Depot, error) 
 	if location.Bucket == "" {
 		access.Client = f.DepotClient(location)
 	}
-	if p, err := f.optionalPlane(); err == nil { // a depot also works without a plane
+	if p, err := f.planeWithoutRootFetch(); err == nil { // a depot also works without a plane
 		access.Team = p.Team()
-		access.SignPass = func(message []byte) ([]byte, error) { return f.signPass(p, message) }
+		access.SignPass = func(message []byte) ([]byte, error) { return f.signDepotPassRequest(p, message) }
 	}
 	return localstate.OpenDepot(f.Dirs, location, access)
 }
 
-// signPass signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
+// signDepotPassRequest signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
 // rather than a usage error.
-func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) {
-	key := f.depotKeySession(p).Key
+func (f *Factory) signDepotPassRequest(p *localstate.Plane, message []byte) ([]byte, error) {
+	key := f.depotKeyTeamDeps(p).Key
 	defer key.Close()
 	signature, err := key.Sign(message, wire.NamespacePass)
-	if cause := fault.Of(err); cause != nil && cause.Exit == fault.Usage && f.Identity.HasToken() {
+	if cause := fault.Of(err); cause != nil && cause.ExitStatus == fault.Usage && f.Identity.HasAutomationToken() {
 		return nil, fault.New(fault.Refused, cause.Code, "the depot accepts only the team's keys, not tokens: %w", err).
 			WithSteps(remedy.Fix("to give the job a key", "team", "add", "NAME", "--key", "FILE", "--view", "--invite", "FILE").AsAdmin().WithPlaceholder())
 	}
 	return signature, err
 }
 
-// RelayDepot returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
+// RelayDepotLocation returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
 // separate relay depot. If there is none, it returns the S3 bucket, which cannot relay, or nil.
-func (f *Factory) RelayDepot() (*depot.Location, error) {
+func (f *Factory) RelayDepotLocation() (*depot.Location, error) {
 	location, err := f.DepotLocation()
 	if err != nil {
 		return nil, err

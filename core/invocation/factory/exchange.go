@@ -16,24 +16,24 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// exchangeState remembers how the command has exchanged the team's directory with the depot.
-type exchangeState struct {
-	fetchRequested   atomic.Bool // FetchTeam was called
-	checkedNames     atomic.Bool // CheckNames was called
+// teamSyncState remembers how the command has exchanged the team's directory with the depot.
+type teamSyncState struct {
+	fetchRequested   atomic.Bool // FetchTeamOnce was called
+	syncedNames      atomic.Bool // SyncNames was called
 	namesWereStale   atomic.Bool // the check was due when the command read the directory
 	warnedStaleNames atomic.Bool // the user knows that the names may be out of date
 	linkFailed       atomic.Bool
 
-	mu          sync.Mutex
-	editedPlane *localstate.Plane // whose directory the command may have changed
-	lastErr     error             // of the last exchange
-	depotDownAt time.Time         // when the depot has last failed to answer
-	warned      bool
+	mu                sync.Mutex
+	editedPlane       *localstate.Plane // whose directory the command may have changed
+	lastErr           error             // of the last exchange
+	depotDownAt       time.Time         // when the depot has last failed to answer
+	warnedSyncFailure bool
 }
 
-// JoinAsJob downloads the team's directory for a job with an invitation, unless the job already has it. Call it before
+// FetchTeamForJob downloads the team's directory for a job with an invitation, unless the job already has it. Call it before
 // the command runs. If it fails, the next call to Plane returns the error.
-func (f *Factory) JoinAsJob(ctx context.Context) {
+func (f *Factory) FetchTeamForJob(ctx context.Context) {
 	job := f.Identity.JobInvitation
 	if job == nil || job.Directory == nil {
 		return
@@ -44,31 +44,31 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 		return
 	}
 
-	if v, _ := f.Dirs.CachedTeamView(dir); !f.isUnconfirmed(v) { // namedTeamDir has read the view
+	if v, _ := f.Dirs.CachedTeamView(dir); !f.isTeamUnverified(v) { // namedTeamDir has read the view
 		return
 	}
 
-	s := f.depotKeySession(new(localstate.Plane))
+	s := f.depotKeyTeamDeps(new(localstate.Plane))
 	s.Plane = nil
 	defer s.Key.Close()
 
 	public, err := s.Key.PublicKey()
 	if err == nil {
-		err = keyring.AnnotateRefusal(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeys)
+		err = keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, *job, dir), public, job.SSHKeys)
 	}
-	f.joinErr = err
+	f.jobTeamFetchErr = err
 }
 
-// FetchTeam fetches colleagues' changes from the depot, at most once per command. A failure is only a warning. A Plane
+// FetchTeamOnce fetches colleagues' changes from the depot, at most once per command. A failure is only a warning. A Plane
 // that was opened earlier sees the new links but not the other changes, so open it again.
-func (f *Factory) FetchTeam() {
-	f.exchanges.fetchRequested.Store(true)
-	p, err := f.optionalPlane()
+func (f *Factory) FetchTeamOnce() {
+	f.teamSync.fetchRequested.Store(true)
+	p, err := f.planeWithoutRootFetch()
 	if err != nil || p.Team() == nil { // the caller gets the error when it opens the plane
 		return
 	}
-	f.fetchOnce.Do(func() {
-		if p.Team().Mode().InDepot() && !f.call.SkipsSlowSetup() {
+	f.fetchTeamOnce.Do(func() {
+		if p.Team().Mode().InDepot() && !f.rootCall.SkipsSlowSetup() {
 			f.preconnectPlane(p)
 		}
 		f.RefetchTeam(p)
@@ -78,48 +78,48 @@ func (f *Factory) FetchTeam() {
 // depotRetryDelay is how long a command skips the depot after it failed to respond.
 const depotRetryDelay = time.Minute
 
-func (f *Factory) exchangeTeam(ctx context.Context, p *localstate.Plane) error {
-	f.exchanges.mu.Lock()
-	defer f.exchanges.mu.Unlock()
-	if time.Since(f.exchanges.depotDownAt) < depotRetryDelay && !p.Changes().Has(localstate.DepotChange) {
-		return f.exchanges.lastErr
+func (f *Factory) syncTeamDirectory(ctx context.Context, p *localstate.Plane) error {
+	f.teamSync.mu.Lock()
+	defer f.teamSync.mu.Unlock()
+	if time.Since(f.teamSync.depotDownAt) < depotRetryDelay && !p.Changes().Has(localstate.DepotChange) {
+		return f.teamSync.lastErr
 	}
 
 	began := time.Now()
-	f.exchanges.lastErr = team.SyncDirectory(ctx, f.depotKeySession(p))
-	if f.exchanges.lastErr == nil && p.Membership().SyncsThroughDepot() {
+	f.teamSync.lastErr = team.SyncDirectory(ctx, f.depotKeyTeamDeps(p))
+	if f.teamSync.lastErr == nil && p.Membership().SyncsThroughDepot() {
 		f.Dirs.NameCheck(p.Team()).RecordSuccess(began)
 		p.Links().ForgetFormerNames() // the next exchange tries again
 	}
 
-	f.exchanges.depotDownAt = time.Time{}
-	if errors.Is(f.exchanges.lastErr, depot.ErrUnreachable) {
-		f.exchanges.depotDownAt = time.Now()
+	f.teamSync.depotDownAt = time.Time{}
+	if errors.Is(f.teamSync.lastErr, depot.ErrUnreachable) {
+		f.teamSync.depotDownAt = time.Now()
 	}
-	return f.exchanges.lastErr
+	return f.teamSync.lastErr
 }
 
-// RefetchTeam is like FetchTeam, but asks the depot each time, and brings p up to date.
+// RefetchTeam is like FetchTeamOnce, but asks the depot each time, and brings p up to date.
 func (f *Factory) RefetchTeam(p *localstate.Plane) {
-	ctx := f.call.Context()
-	err := f.exchangeTeam(ctx, p)
+	ctx := f.rootCall.Context()
+	err := f.syncTeamDirectory(ctx, p)
 
-	f.exchanges.mu.Lock()
-	defer f.exchanges.mu.Unlock()
-	if err == nil || f.exchanges.warned || ctx.Err() != nil {
+	f.teamSync.mu.Lock()
+	defer f.teamSync.mu.Unlock()
+	if err == nil || f.teamSync.warnedSyncFailure || ctx.Err() != nil {
 		return
 	}
 
-	f.exchanges.warned = true
+	f.teamSync.warnedSyncFailure = true
 	cause := fault.Of(err)
-	f.call.Notef("fleet: continuing with this workstation's copy of the team's directory: %s", cause.Msg)
+	f.rootCall.Notef("fleet: continuing with this workstation's copy of the team's directory: %s", cause.Msg)
 	if steps := cause.Steps(); len(steps) > 0 {
-		f.call.Notef("hint: %s", steps[0].Sentence())
+		f.rootCall.Notef("hint: %s", steps[0].Sentence())
 	}
 }
 
-// beforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
-func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
+// checkListBeforeEdit implements team.Deps.BeforeEdit. If the plane is unreachable, it skips the check.
+func (f *Factory) checkListBeforeEdit(ctx context.Context, p *localstate.Plane) error {
 	f.markTeamEdited(p)
 	if !p.Membership().SyncsThroughDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
@@ -141,16 +141,16 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 }
 
 func (f *Factory) markTeamEdited(p *localstate.Plane) {
-	f.exchanges.mu.Lock()
-	defer f.exchanges.mu.Unlock()
-	f.exchanges.editedPlane = p
+	f.teamSync.mu.Lock()
+	defer f.teamSync.mu.Unlock()
+	f.teamSync.editedPlane = p
 }
 
-// EditedPlane returns the plane whose team the command may have changed, or nil.
-func (f *Factory) EditedPlane() *localstate.Plane {
-	f.exchanges.mu.Lock()
-	defer f.exchanges.mu.Unlock()
-	return f.exchanges.editedPlane
+// PlaneOfEditedTeam returns the plane whose team the command may have changed, or nil.
+func (f *Factory) PlaneOfEditedTeam() *localstate.Plane {
+	f.teamSync.mu.Lock()
+	defer f.teamSync.mu.Unlock()
+	return f.teamSync.editedPlane
 }
 
 // CodeUnstored means that a team change has taken effect on this workstation, but has not been uploaded to the depot
@@ -165,7 +165,7 @@ func (f *Factory) UploadTeam(ctx context.Context, p *localstate.Plane) error {
 	}
 
 	f.markTeamEdited(p)
-	err := f.exchangeTeam(ctx, p)
+	err := f.syncTeamDirectory(ctx, p)
 	switch {
 	case team.CountPendingUploads(f.Dirs, p.Team()) == 0:
 		return nil
@@ -183,54 +183,54 @@ func (f *Factory) UploadTeam(ctx context.Context, p *localstate.Plane) error {
 
 // RetryUploadTeam is like UploadTeam, but retries immediately even if the depot recently failed to respond.
 func (f *Factory) RetryUploadTeam(ctx context.Context, p *localstate.Plane) error {
-	f.exchanges.mu.Lock()
-	f.exchanges.depotDownAt = time.Time{}
-	f.exchanges.mu.Unlock()
+	f.teamSync.mu.Lock()
+	f.teamSync.depotDownAt = time.Time{}
+	f.teamSync.mu.Unlock()
 	return f.UploadTeam(ctx, p)
 }
 
 // AnnounceDepotMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
 func (f *Factory) AnnounceDepotMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
-	if err := team.SyncDirectoryAt(ctx, f.depotKeySession(p), from); err != nil {
-		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command, with --no-copy: %s", fault.Of(err).Msg)
+	if err := team.SyncDirectoryAt(ctx, f.depotKeyTeamDeps(p), from); err != nil {
+		f.rootCall.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command, with --no-copy: %s", fault.Of(err).Msg)
 	}
-	f.call.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")
+	f.rootCall.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")
 	if !p.Team().Mode().InDepot() {
-		f.call.Notef("fleet: without a built-in depot, share %s through git", p.Team().Dir)
+		f.rootCall.Notef("fleet: without a built-in depot, share %s through git", p.Team().Dir)
 	}
 }
 
-// MarkLinkFailed records that a link failed, so that FetchAfterFailure fetches. A command on several machines needs
+// MarkLinkFailed records that a link failed, so that FetchAfterLinkFailure fetches. A command on several machines needs
 // this, because its final error does not show the individual causes.
-func (f *Factory) MarkLinkFailed() { f.exchanges.linkFailed.Store(true) }
+func (f *Factory) MarkLinkFailed() { f.teamSync.linkFailed.Store(true) }
 
-// FetchAfterFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
+// FetchAfterLinkFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
 // its host key. If the machines changed, it suggests running the command again.
-func (f *Factory) FetchAfterFailure(failure error) {
+func (f *Factory) FetchAfterLinkFailure(failure error) {
 	cause := fault.Of(failure)
-	if cause == nil || f.exchanges.fetchRequested.Load() {
+	if cause == nil || f.teamSync.fetchRequested.Load() {
 		return
 	}
 
-	hostIsUnreachable := cause.Exit == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
-	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.exchanges.linkFailed.Load() {
+	hostIsUnreachable := cause.ExitStatus == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
+	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.teamSync.linkFailed.Load() {
 		return
 	}
 
-	before, err := f.optionalPlane()
+	before, err := f.planeWithoutRootFetch()
 	if err != nil || !before.Team().Mode().InDepot() {
 		return
 	}
 
-	f.FetchTeam()
-	if after, err := f.optionalPlane(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
-		f.call.Notef("fleet: colleagues changed the team's machines, so the command may work if you run it again")
+	f.FetchTeamOnce()
+	if after, err := f.planeWithoutRootFetch(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
+		f.rootCall.Notef("fleet: colleagues changed the team's machines, so the command may work if you run it again")
 	}
 }
 
-// ExchangeError returns why the command's last exchange of the team's directory with the depot has failed, or nil.
-func (f *Factory) ExchangeError() error {
-	f.exchanges.mu.Lock()
-	defer f.exchanges.mu.Unlock()
-	return f.exchanges.lastErr
+// LastTeamSyncError returns why the command's last exchange of the team's directory with the depot has failed, or nil.
+func (f *Factory) LastTeamSyncError() error {
+	f.teamSync.mu.Lock()
+	defer f.teamSync.mu.Unlock()
+	return f.teamSync.lastErr
 }

@@ -16,29 +16,29 @@ import (
 
 // HostArgument is a resolved HOST argument.
 type HostArgument struct {
-	Destination string
-	Flags       sshconfig.Flags
-	Scope       string // the scope of the machine's service, if the argument names a machine
-	Sudo        bool   // that machine's link leads through sudo
+	Destination  string
+	SSHFlags     sshconfig.Flags
+	ServiceScope string // the scope of the machine's service, if the argument names a machine
+	Sudo         bool   // that machine's link leads through sudo
 }
 
-// FindHost resolves a HOST argument and its ssh flags without asking the plane. If the argument is the exact
+// ResolveHostArgument resolves a HOST argument and its ssh flags without asking the plane. If the argument is the exact
 // name or ID of a linked machine, the result comes from that machine's link. There are two exceptions, in
 // which the argument remains an SSH destination: the SSH configuration has a host with that name, or an ssh
 // flag other than -i is given.
-func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
-	typed, route := HostArgument{Destination: word, Flags: flags}, flags
-	if route.Identities = nil; len(route.Args()) > 0 || (wire.CheckName(word) != nil && !wire.IsMachineID(word)) {
+func ResolveHostArgument(ctx context.Context, c *Call, word string, flags sshconfig.Flags) (HostArgument, error) {
+	typed, route := HostArgument{Destination: word, SSHFlags: flags}, flags
+	if route.IdentityFiles = nil; len(route.Args()) > 0 || (wire.CheckName(word) != nil && !wire.IsMachineID(word)) {
 		return typed, nil
 	}
 
-	p, err := c.Factory.optionalPlane()
+	p, err := c.Factory.planeWithoutRootFetch()
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
 
 	stored, ambiguous := lookup.FromLocalState(p, word)
-	if stored.Link != nil && c.Factory.MustCheckNames(p) {
+	if stored.Link != nil && c.Factory.NeedsNameSync(p) {
 		_, stored, ambiguous = c.Factory.FindStoredMachine(word)
 	}
 	if ambiguous != nil && fault.CodeOf(ambiguous) != "ambiguous" {
@@ -57,24 +57,24 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 		return typed, fault.Of(ambiguous).WithHint("use a machine ID, or ssh://%s for the host with this name", word)
 	}
 
-	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.UsesSudo()}
-	if h.Flags, err = sshconfig.ParseFlags(l.SSHArgs); err != nil {
+	h := HostArgument{Destination: l.Host, ServiceScope: l.Scope, Sudo: l.UsesSudo()}
+	if h.SSHFlags, err = sshconfig.ParseFlags(l.SSHArgs); err != nil {
 		return typed, err
 	}
-	if len(flags.Identities) > 0 {
-		h.Flags.Identities = flags.Identities
+	if len(flags.IdentityFiles) > 0 {
+		h.SSHFlags.IdentityFiles = flags.IdentityFiles
 	}
-	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.Flags.Args(), flags.Args())) {
-		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.Flags.Args()...)...))
+	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.SSHFlags.Args(), flags.Args())) {
+		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.SSHFlags.Args()...)...))
 	}
 
 	return h, nil
 }
 
-// AddHostHint adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
+// WithMachineNameHint adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
 // machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
 // machine can choose its own name.
-func AddHostHint(c *Call, word string, err error) error {
+func WithMachineNameHint(c *Call, word string, err error) error {
 	if dns, ok := errors.AsType[*net.DNSError](err); !ok || dns.Name != word {
 		return err
 	}
@@ -90,12 +90,12 @@ func AddHostHint(c *Call, word string, err error) error {
 		if l.Host == word {
 			return err // a link has this SSH destination, so it is not a mistyped machine name
 		}
-		names = append(names, l.Name)
+		names = append(names, l.MachineName)
 	}
 
 	for _, name := range command.Nearest(word, names) {
 		l := links[slices.Index(names, name)]
-		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
+		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s", command.Quote(l.MachineName), command.Quote(l.Host), l.MachineID)
 	}
 
 	return err
@@ -103,7 +103,7 @@ func AddHostHint(c *Call, word string, err error) error {
 
 // SSHDestinationOf returns the SSH destination of a machine for a hint, or "" if this workstation knows none.
 func (f *Factory) SSHDestinationOf(machine string) string {
-	p, err := f.optionalPlane()
+	p, err := f.planeWithoutRootFetch()
 	if err != nil {
 		return ""
 	}

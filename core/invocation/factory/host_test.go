@@ -18,7 +18,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 	getenv := func(name string) string { return map[string]string{"HOME": home}[name] }
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
 	if err == nil {
-		err = p.Links().SaveAll(t.Context(), []localstate.Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
+		err = p.Links().SaveAll(t.Context(), []localstate.Link{{MachineID: "m_1", MachineName: "web1", Host: "dana@h1"}, {MachineID: "m_2", MachineName: "db", Host: "web2"}})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -29,10 +29,10 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 		hint           bool
 	}{{"web1", "web1", true}, {"wbe1", "wbe1", true}, {"database", "database", false}, {"web1", "jump", false}, {"web2", "web2", false}} {
 		app := command.App{
-			Name:  "fleet",
-			Flags: cmdflags.CommonFlags(),
-			Commands: []*command.Command{{Name: "install", Run: Run(func(_ context.Context, call *Call) error {
-				return AddHostHint(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
+			Name:        "fleet",
+			GlobalFlags: cmdflags.CommonFlags(),
+			Commands: []*command.Command{{Name: "install", Run: AdaptRun(func(_ context.Context, call *Call) error {
+				return WithMachineNameHint(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
 			})}},
 		}
 

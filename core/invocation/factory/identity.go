@@ -22,8 +22,8 @@ type Identity struct {
 	envKey      *keyring.Source // nil without KeyVariable
 }
 
-// HasToken reports whether an automation token replaces the login.
-func (who Identity) HasToken() bool { return who.TokenFile != "" }
+// HasAutomationToken reports whether an automation token replaces the login.
+func (who Identity) HasAutomationToken() bool { return who.TokenFile != "" }
 
 func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err error) {
 	who.TokenFile = globals.TokenFile
@@ -37,7 +37,7 @@ func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err er
 	if value == "" {
 		return who, nil
 	}
-	if !globals.TokenGiven { // a token in config.toml belongs to the account's owner
+	if !globals.TokenFileGiven { // a token in config.toml belongs to the account's owner
 		who.TokenFile = ""
 	}
 
@@ -69,9 +69,9 @@ func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Sourc
 	return keyring.NewSource("--sign-key", "")
 }
 
-// depotKey returns the SSH key that requests a depot pass. It can differ from the login key, because a job without an
+// depotPassKey returns the SSH key that requests a depot pass. It can differ from the login key, because a job without an
 // invitation needs the pass before it has logged in.
-func (who Identity) depotKey(p *localstate.Plane) *keyring.Source {
+func (who Identity) depotPassKey(p *localstate.Plane) *keyring.Source {
 	if who.flagKey == nil && who.envKey != nil && !hasFullLogin(p) {
 		return who.envKey
 	}
@@ -87,22 +87,22 @@ func hasFullLogin(p *localstate.Plane) bool {
 	return p.Login().KeyFingerprint() != "" && !p.Login().HasLimitedKey()
 }
 
-// DescribeOrigins says where the identity and its key come from. A token has no key.
-func (f *Factory) DescribeOrigins(p *localstate.Plane) (identity, key string) {
+// DescribeIdentitySource says where the identity and its key come from. A token has no key.
+func (f *Factory) DescribeIdentitySource(p *localstate.Plane) (identity, key string) {
 	switch who := f.Identity; {
-	case who.HasToken():
-		return f.tokenSetting() + " (" + who.TokenFile + ")", ""
+	case who.HasAutomationToken():
+		return f.tokenSettingSource() + " (" + who.TokenFile + ")", ""
 	case who.JobInvitation != nil:
-		return describeInvitation(f.call.Getenv(InviteVariable)), who.JobKey().Origin()
+		return describeInviteVariable(f.rootCall.Getenv(InviteVariable)), who.JobKey().DescribeOrigin()
 	case who.isLoggedInWithEnvKey(p):
-		return "the login of the key in " + KeyVariable, who.envKey.Origin()
+		return "the login of the key in " + KeyVariable, who.envKey.DescribeOrigin()
 	}
-	return "the last fleet login on this workstation", keyring.NewSource("--key of that login", p.Login().KeyFile()).Origin()
+	return "the last fleet login on this workstation", keyring.NewSource("--key of that login", p.Login().KeyFile()).DescribeOrigin()
 }
 
-// tokenSetting returns the flag, the variable or the file that names the token.
-func (f *Factory) tokenSetting() string {
-	settings, _ := Settings(f.call) // the command has read the same files
+// tokenSettingSource returns the flag, the variable or the file that names the token.
+func (f *Factory) tokenSettingSource() string {
+	settings, _ := EffectiveSettings(f.rootCall) // the command has read the same files
 	for _, s := range settings {
 		if s.Key == "token_file" {
 			return s.From

@@ -26,16 +26,16 @@ import (
 // command that waits for its orders.
 const renewalWindow = 6 * time.Hour
 
-// token returns what the command presents to the plane.
-func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
-	if f.Identity.HasToken() {
-		return localstate.ReadTokenFile(f.call.ResolvePath(f.Identity.TokenFile))
+// planeToken returns what the command presents to the plane.
+func (f *Factory) planeToken(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
+	if f.Identity.HasAutomationToken() {
+		return localstate.ReadTokenFile(f.rootCall.ResolvePath(f.Identity.TokenFile))
 	}
 
 	if p.Team() != nil {
-		f.loginOnce.Do(func() { f.loginErr = f.autoLogIn(p, client) })
-		if f.loginErr != nil {
-			return secret.Text{}, f.loginErr
+		f.autoLoginOnce.Do(func() { f.autoLoginErr = f.autoLogIn(p, client) })
+		if f.autoLoginErr != nil {
+			return secret.Text{}, f.autoLoginErr
 		}
 	}
 
@@ -44,8 +44,8 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 		return token, err
 	}
 
-	if wrong := fault.Of(client.DetectClockSkew(f.call.Context())); wrong != nil { // another login would not help
-		wrong.Exit = fault.NeedPerson
+	if wrong := fault.Of(client.DetectClockSkew(f.rootCall.Context())); wrong != nil { // another login would not help
+		wrong.ExitStatus = fault.NeedPerson
 		return token, wrong
 	}
 
@@ -65,7 +65,7 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 		return nil
 	case login.KeyFingerprint() == "", p.Team().List.IsFormer(login.KeyFingerprint()): // there is no member's login to overwrite
 		return who.envKey
-	case who.envKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
+	case who.envKey.ReusablePath() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
 	case login.KeyFile() != "", who.isLoggedInWithEnvKey(p): // the same file or content has logged in before
 		return who.envKey
@@ -78,31 +78,31 @@ func (who Identity) autoLoginKey(p *localstate.Plane) *keyring.Source {
 func (f *Factory) autoLogIn(p *localstate.Plane, client *planeclient.Client) error {
 	source := f.Identity.autoLoginKey(p)
 	if source == nil {
-		f.warnOfIgnoredKey(p)
+		f.warnIgnoredJobKey(p)
 		return nil
 	}
 
 	isUnnamed := f.Identity.envKey == nil && source != f.Identity.flagKey
 	if isUnnamed || source.Fingerprint() == p.Login().KeyFingerprint() {
-		if lasts, err := hasFreshSession(f.call.Call, p, client); lasts || err != nil {
+		if lasts, err := hasFreshSession(f.rootCall.Call, p, client); lasts || err != nil {
 			return err
 		}
 	}
 
-	key, done, err := source.Open(f.call.Call, p)
+	key, done, err := source.Open(f.rootCall.Call, p)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	if err := f.Identity.checkJobKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
+	if err := f.Identity.rejectMemberKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
-	if err := logIn(f.call.Call, p, client, key); err != nil || isUnnamed {
+	if err := logIn(f.rootCall.Call, p, client, key); err != nil || isUnnamed {
 		return err
 	}
 
-	return p.Login().SetKeyFile(source.File())
+	return p.Login().SetKeyFile(source.ReusablePath())
 }
 
 // renewAutoLogin returns a new session for a command whose automatic login ended while it ran.
@@ -111,7 +111,7 @@ func (f *Factory) renewAutoLogin() (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, err
 	}
-	client, err := f.planeClient(p)
+	client, err := f.tokenlessPlaneClient(p)
 	if err != nil {
 		return secret.Text{}, err
 	}
@@ -122,9 +122,9 @@ func (f *Factory) renewAutoLogin() (secret.Text, error) {
 	return p.Login().SessionToken()
 }
 
-// checkJobKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
+// rejectMemberKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
 // accident.
-func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
+func (who Identity) rejectMemberKey(v *teamdir.View, fingerprint string) error {
 	holder, key := v.KeyHolder(fingerprint)
 	switch {
 	case who.JobInvitation == nil, key == nil, key.Limited:
@@ -138,14 +138,14 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
 }
 
-// warnOfIgnoredKey warns if KeyVariable holds a job's key but is being ignored. That happens when a job runs in a
+// warnIgnoredJobKey warns if KeyVariable holds a job's key but is being ignored. That happens when a job runs in a
 // member's account without its invitation, and so acts as the member.
-func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
+func (f *Factory) warnIgnoredJobKey(p *localstate.Plane) {
 	if f.Identity.envKey == nil {
 		return
 	}
 	if holder, key := p.Team().KeyHolder(f.Identity.envKey.Fingerprint()); key != nil && key.Limited {
-		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s",
+		f.rootCall.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s",
 			p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
 	}
 }
@@ -182,7 +182,7 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
 	if err != nil {
-		return explainRefusal(fault.Of(keyring.AnnotateRefusal(err, key.PublicKey(), nil)), p, public.Fingerprint)
+		return withRefusedKeyHint(fault.Of(keyring.WithTriedKey(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
 
 	if err := p.Login().Save(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
@@ -202,19 +202,19 @@ func (f *Factory) CanRenewLogin() bool {
 // ActsAsUser reports whether the command relies on a user's login, and not on a token, a job's key or a limited key.
 func (f *Factory) ActsAsUser() bool {
 	p, err := f.Plane()
-	return err == nil && !f.Identity.HasToken() && f.Identity.autoLoginKey(p) == nil
+	return err == nil && !f.Identity.HasAutomationToken() && f.Identity.autoLoginKey(p) == nil
 }
 
 // LoginQuestion offers RenewLogin.
 const LoginQuestion = "fleet: your login has expired; log in again? [y/N] "
 
-// SkipLoginOffer keeps Connect from asking, for a command that makes its own offer.
+// SkipLoginOffer keeps ConnectPlane from asking, for a command that makes its own offer.
 func (f *Factory) SkipLoginOffer() { f.offerLoginOnce.Do(func() {}) }
 
 // offerLogin renews an expired login if the user typed the command, is watching its output, and agrees.
 func (f *Factory) offerLogin() error {
-	c := f.call
-	if c.NoInput() || c.WantsJSON() || !command.IsTerminal(c.Stdout) || !f.CanRenewLogin() {
+	c := f.rootCall
+	if c.PromptsDisabled() || c.WantsJSON() || !command.IsTerminal(c.Stdout) || !f.CanRenewLogin() {
 		return nil
 	}
 
@@ -245,12 +245,12 @@ func (f *Factory) RenewLogin() error {
 		return err
 	}
 
-	client, err := f.planeClient(p)
+	client, err := f.tokenlessPlaneClient(p)
 	if err != nil {
 		return err
 	}
 
-	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call.Call, p)
+	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.rootCall.Call, p)
 	if err != nil {
 		return err
 	}
@@ -260,23 +260,23 @@ func (f *Factory) RenewLogin() error {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key you last logged in with").WithSteps(remedy.Fix("", "login", p.URL()))
 	}
 
-	return logIn(f.call.Call, p, client, key)
+	return logIn(f.rootCall.Call, p, client, key)
 }
 
-// ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
+// WithLimitedKeyHint gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
 // It returns the errors of other keys unchanged.
-func (f *Factory) ExplainLimitedKey(url, fingerprint string, refusal error) error {
+func (f *Factory) WithLimitedKeyHint(url, fingerprint string, refusal error) error {
 	p, err := f.openPlane(localstate.PlaneSelection{URL: url})
 	if err != nil || p.Login().KeyFingerprint() != fingerprint || !p.Login().HasLimitedKey() {
 		return refusal
 	}
-	return explainRefusal(fault.Of(refusal), p, fingerprint)
+	return withRefusedKeyHint(fault.Of(refusal), p, fingerprint)
 }
 
-// explainRefusal adds what the team's list says about a key that the plane has refused.
-func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) error {
+// withRefusedKeyHint adds what the team's list says about a key that the plane has refused.
+func withRefusedKeyHint(f *fault.Error, p *localstate.Plane, fingerprint string) error {
 	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
-	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
+	case f.ExitStatus != fault.NeedPerson && f.ExitStatus != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f
 	case !listed:
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))

@@ -68,26 +68,26 @@ func TestOnlyStoredNameTriggersCheck(t *testing.T) { // R56
 	depot := httptest.NewTLSServer(http.NotFoundHandler())
 	defer depot.Close()
 
-	link := localstate.Link{Machine: wire.NewMachineID(), Name: "web", Host: "web.example"}
-	for word, want := range map[string]bool{"web": true, link.Machine: false, "unknown": false} {
+	link := localstate.Link{MachineID: wire.NewMachineID(), MachineName: "web", Host: "web.example"}
+	for word, want := range map[string]bool{"web": true, link.MachineID: false, "unknown": false} {
 		env := map[string]string{"HOME": t.TempDir()}
 		p := statetest.InDepotTeam(t, env["HOME"], depot.URL)
 		find := func(ctx context.Context, c *Call) error {
 			f, v := c.Factory, p.Team()
-			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamChoice(p, v, func(choice *localstate.TeamSettings) { choice.Dir = v.Dir }))
+			err := errors.Join(p.Links().Save(ctx, link), f.UpdateTeamSettings(p, v, func(choice *localstate.TeamSettings) { choice.Dir = v.Dir }))
 			if err != nil {
 				return err
 			}
 
 			_, _, err = f.FindStoredMachine(word) // after a check, this fails because the team's directory is empty
-			if got := f.exchanges.checkedNames.Load(); got != want {
+			if got := f.teamSync.syncedNames.Load(); got != want {
 				t.Errorf("%s: got checked %t, error %v", word, got, err)
 			}
 			return nil
 		}
 
 		var out strings.Builder
-		app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: Run(find)}}}
+		app := command.App{Name: "fleet", GlobalFlags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: AdaptRun(find)}}}
 		streams := command.IO{Stdout: &out, Stderr: &out, Getenv: func(name string) string { return env[name] }}
 		if exit := app.Main([]string{"fleet", "exec"}, streams); exit != 0 {
 			t.Errorf("%s: exit %d: %s", word, exit, &out)

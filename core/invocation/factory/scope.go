@@ -12,7 +12,9 @@ import (
 
 // HintScope makes suggested commands name their plane and team, if the account knows another plane (R58). They name even
 // the default plane, because the next login changes it. They never name a token, an invitation or a pin.
-func HintScope() *command.Scope { return &command.Scope{Flags: scopeFlags, Exempt: needsNoPlane} }
+func HintScope() *command.HintScope {
+	return &command.HintScope{Flags: planeHintFlags, IsExemptCommand: needsNoPlane}
+}
 
 // needsNoPlane reports whether a command chooses its own plane, or uses none.
 func needsNoPlane(words []string) bool {
@@ -27,7 +29,7 @@ func needsNoPlane(words []string) bool {
 	return false
 }
 
-func scopeFlags(c *command.Call) []command.TypedFlag {
+func planeHintFlags(c *command.Call) []command.TypedFlag {
 	if f, hasFactory := c.Resources.(*Factory); hasFactory {
 		return (*f.hintFlags.Load())()
 	}
@@ -36,15 +38,15 @@ func scopeFlags(c *command.Call) []command.TypedFlag {
 
 // setHintPlane records which plane the command uses. The flags are computed once, because a list can have a hint in each row.
 func (f *Factory) setHintPlane(plane string) {
-	f.hintFlags.Store(new(sync.OnceValue(func() []command.TypedFlag { return planeFlags(f.call.Call, plane) })))
+	f.hintFlags.Store(new(sync.OnceValue(func() []command.TypedFlag { return planeFlags(f.rootCall.Call, plane) })))
 }
 
 // unknownPlane stands for a plane that fleet cannot name. A command with it fails, and so does not use the default.
 const unknownPlane = "URL"
 
-// MarkPlaneUnknown is for a command that learns its plane from a team or an invitation. Until it selects that plane, its hints
+// MarkHintPlaneUnknown is for a command that learns its plane from a team or an invitation. Until it selects that plane, its hints
 // do not name the previous default.
-func (f *Factory) MarkPlaneUnknown() {
+func (f *Factory) MarkHintPlaneUnknown() {
 	if !f.globals.PlaneGiven || f.globals.Plane == "" {
 		f.setHintPlane(unknownPlane)
 	}
@@ -55,7 +57,7 @@ func planeFlags(c *command.Call, plane string) (flags []command.TypedFlag) {
 	account := localstate.DirsOf(c.Getenv) // even for a job, because a user pastes the command
 	globals := cmdflags.GlobalsOf(c)
 	isJob := c.Getenv(InviteVariable) != ""
-	if plane == "" && globals.Team == "" && !isJob {
+	if plane == "" && globals.TeamDir == "" && !isJob {
 		if p, err := account.OpenPlane(""); err == nil {
 			plane = p.URL()
 		}
@@ -66,15 +68,15 @@ func planeFlags(c *command.Call, plane string) (flags []command.TypedFlag) {
 		return nil
 	}
 
-	switch teamNamesPlane := plane == "" && globals.Team != ""; {
+	switch teamNamesPlane := plane == "" && globals.TeamDir != ""; {
 	case err == nil:
 		flags = append(flags, command.TypedFlag{Name: cmdflags.PlaneFlag, Value: url})
 	case !teamNamesPlane:
 		flags = append(flags, command.TypedFlag{Name: cmdflags.PlaneFlag, Value: unknownPlane})
 	}
 
-	if globals.TeamGiven && globals.Team != "" {
-		if dir, err := cmdflags.TeamDir(c, globals.Team); err == nil {
+	if globals.TeamGiven && globals.TeamDir != "" {
+		if dir, err := cmdflags.AbsTeamDir(c, globals.TeamDir); err == nil {
 			flags = append(flags, command.TypedFlag{Name: "team", Value: dir})
 		}
 	}

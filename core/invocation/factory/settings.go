@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Settings returns the effective value of each global flag, and where that value was set. "further" lists
+// EffectiveSettings returns the effective value of each global flag, and where that value was set. "further" lists
 // additional flags to include. Settings does not contact the plane.
-func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
+func EffectiveSettings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	d := c.Factory.Dirs
 	_, files, err := localstate.LoadSettingsWithSources(d)
 	if err != nil {
@@ -19,8 +19,8 @@ func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	}
 
 	var all []wire.Setting
-	for _, f := range c.Settings(cmdflags.CommonFlags().With(further...)) {
-		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.Variable, Source: wire.SettingDefault}
+	for _, f := range c.FlagSettings(cmdflags.CommonFlags().With(further...)) {
+		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.EnvVar, Source: wire.SettingDefault}
 		switch {
 		case f.Flag == cmdflags.PlaneFlag && s.Value == "":
 			if p, err := d.OpenPlane(""); err == nil {
@@ -28,7 +28,7 @@ func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 			}
 		case f.Source == command.FromCommandLine:
 			s.Source, s.From = wire.SettingFlag, "--"+f.Flag
-		case f.Source == command.FromVariable:
+		case f.Source == command.FromEnv:
 			s.Source, s.From = wire.SettingVariable, s.Variable
 		case files[f.Flag] != "":
 			s.Source, s.From = wire.SettingFile, files[f.Flag]

@@ -13,34 +13,34 @@ import (
 
 // SSHResolver returns a resolver whose Match exec programs can use the command's terminal, if it has one.
 func (f *Factory) SSHResolver() sshconfig.Resolver {
-	r := localstate.SSHResolver(f.call.Getenv)
-	r.Terminal = f.matchTerminal
+	r := localstate.SSHResolver(f.rootCall.Getenv)
+	r.Terminal = f.matchExecTerminal
 	return r
 }
 
-// Banners says which banners the command shows for a login that it needs.
-func (f *Factory) Banners() sshconfig.BannerPolicy {
-	c := f.call
+// BannerPolicy says which banners the command shows for a login that it needs.
+func (f *Factory) BannerPolicy() sshconfig.BannerPolicy {
+	c := f.rootCall
 	isQuiet := slices.ContainsFunc(c.TypedFlags(), func(flag command.TypedFlag) bool { return flag.Name == "quiet" && flag.Value != "false" })
 	onScreen := command.IsTerminal(c.Stderr)
 	switch {
 	case onScreen && !isQuiet:
 		return sshconfig.BannersIfSlow
-	case onScreen, c.HasTerminal(): // the user may be watching through a pipe
+	case onScreen, c.HasControllingTerminal(): // the user may be watching through a pipe
 		return sshconfig.BannersIfSlowWithURL
 	}
 	return sshconfig.BannersIfFailed
 }
 
-// PromptMayBeVisible reports whether the last line of the terminal may be the prompt of a Match exec program.
-func (f *Factory) PromptMayBeVisible() bool { return f.matchTerminal().MayShowPrompt() }
+// MayShowMatchPrompt reports whether the last line of the terminal may be the prompt of a Match exec program.
+func (f *Factory) MayShowMatchPrompt() bool { return f.matchExecTerminal().MayBeAtPrompt() }
 
-// QuestionSocket returns the socket at which the mux can put a proxy command's questions to the user, or "" if the
+// AskpassSocket returns the socket at which the mux can put a proxy command's questions to the user, or "" if the
 // command cannot prompt. The socket exists until the command ends.
-func (f *Factory) QuestionSocket() (string, error) { return f.questionSocket() }
+func (f *Factory) AskpassSocket() (string, error) { return f.askpassSocket() }
 
-func (f *Factory) serveQuestions() (string, error) {
-	if !f.Prompter.CanAskLogin() {
+func (f *Factory) serveAskpass() (string, error) {
+	if !f.Prompter.IsUserAtTerminal() {
 		return "", nil
 	}
 	dir, err := f.Dirs.Runtime()
@@ -49,10 +49,10 @@ func (f *Factory) serveQuestions() (string, error) {
 	}
 
 	path := filepath.Join(dir, "ask-"+rand.Text()[:12])
-	stop, err := askpass.Serve(path, f.Prompter.AskLogin)
+	stop, err := askpass.Serve(path, f.Prompter.AskProxyQuestion)
 	if err != nil {
 		return "", err
 	}
-	f.call.AtEnd(stop)
+	f.rootCall.AtEnd(stop)
 	return path, nil
 }

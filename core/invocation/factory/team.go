@@ -37,17 +37,17 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		return nil, err
 	}
 
-	if err := f.globals.CheckTeamPin(); err != nil {
+	if err := f.globals.CheckTeamPinFormat(); err != nil {
 		return nil, err
 	}
 
 	if v.Mode().InDepot() && f.Dirs.NameCheck(v).IsDue() { // another command's check must not vouch for this view later
-		f.exchanges.namesWereStale.Store(true)
+		f.teamSync.namesWereStale.Store(true)
 	}
 
-	if f.isUnconfirmed(v) || v.Stamp != teamdir.DirStamp(dir) {
-		err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin))
-		if !f.isUnconfirmed(v) {
+	if f.isTeamUnverified(v) || v.Stamp != teamdir.DirStamp(dir) {
+		err := team.Read(f.rootCall.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdminFingerprint))
+		if !f.isTeamUnverified(v) {
 			err = f.ignoreUnwritableState(v, err)
 		}
 		if err != nil {
@@ -62,7 +62,7 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 		// A name check changes the directory unasked, and must not make a quiet job repeat old problems.
 		isOld := before.Mode().InDepot() && v != nil && slices.Equal(before.Problems, v.Problems)
 		if !isOld {
-			WarnTeamProblems(f.call.Call, v)
+			WarnTeamProblems(f.rootCall.Call, v)
 		}
 	}
 
@@ -74,9 +74,9 @@ func (f *Factory) teamView(dir string) (*teamdir.View, error) {
 	return v, nil
 }
 
-// isUnconfirmed reports whether this workstation has not verified the team yet, or verified it with a different pin
+// isTeamUnverified reports whether this workstation has not verified the team yet, or verified it with a different pin
 // than --team-pin.
-func (f *Factory) isUnconfirmed(v *teamdir.View) bool {
+func (f *Factory) isTeamUnverified(v *teamdir.View) bool {
 	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.Anchor)
 }
 
@@ -99,13 +99,13 @@ func (f *Factory) UseTeamView(p *localstate.Plane, v *teamdir.View) error {
 	f.teamViews.mu.Lock()
 	f.teamViews.byDir[v.Dir] = v
 	f.teamViews.mu.Unlock()
-	f.shared.Attach(p)
-	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
+	f.commandState.Attach(p)
+	return p.Membership().Apply(f.rootCall.Context(), f.Dirs, v)
 }
 
-// UpdateTeamChoice is like UseTeamView, and first changes the user's decisions about the team.
-func (f *Factory) UpdateTeamChoice(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamSettings)) error {
-	if err := p.Membership().UpdateSettings(f.call.Context(), change); err != nil {
+// UpdateTeamSettings is like UseTeamView, and first changes the user's decisions about the team.
+func (f *Factory) UpdateTeamSettings(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamSettings)) error {
+	if err := p.Membership().UpdateSettings(f.rootCall.Context(), change); err != nil {
 		return err
 	}
 	return f.UseTeamView(p, v)
@@ -114,7 +114,7 @@ func (f *Factory) UpdateTeamChoice(p *localstate.Plane, v *teamdir.View, change 
 // QueueTeamChange queues a change for the team. It does nothing if there is no plane, so that commands that work without
 // one can call it.
 func (f *Factory) QueueTeamChange(change localstate.TeamChange) error {
-	p, err := f.optionalPlane()
+	p, err := f.planeWithoutRootFetch()
 	if errors.Is(err, localstate.ErrNoPlane) {
 		return nil
 	}
@@ -124,13 +124,13 @@ func (f *Factory) QueueTeamChange(change localstate.TeamChange) error {
 	return p.Changes().Queue(change)
 }
 
-// TeamSession returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
-func TeamSession(c *Call, p *localstate.Plane, signKey string) team.Deps {
+// TeamDeps returns what package team needs of a command. It prints through c. "signKey" is the value of --sign-key.
+func TeamDeps(c *Call, p *localstate.Plane, signKey string) team.Deps {
 	f := c.Factory
-	return f.teamSession(c.Call, p, f.Identity.signingKey(p, signKey))
+	return f.teamDeps(c.Call, p, f.Identity.signingKey(p, signKey))
 }
 
-func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Deps {
+func (f *Factory) teamDeps(c *command.Call, p *localstate.Plane, key *keyring.Source) team.Deps {
 	return team.Deps{
 		Printer:     c,
 		Quiet:       c.WantsJSON(),
@@ -140,16 +140,16 @@ func (f *Factory) teamSession(c *command.Call, p *localstate.Plane, key *keyring
 		DepotClient: f.DepotClient,
 		ApplyView:   func(v *teamdir.View) error { return f.UseTeamView(p, v) },
 		UpdateChoice: func(v *teamdir.View, change func(*localstate.TeamSettings)) error {
-			return f.UpdateTeamChoice(p, v, change)
+			return f.UpdateTeamSettings(p, v, change)
 		},
 		LastRead:   &f.teamViews.lastRead,
-		BeforeEdit: func(ctx context.Context) error { return f.beforeEdit(ctx, p) },
+		BeforeEdit: func(ctx context.Context) error { return f.checkListBeforeEdit(ctx, p) },
 	}
 }
 
-// depotKeySession returns a session with the key that the command shows to the depot.
-func (f *Factory) depotKeySession(p *localstate.Plane) team.Deps {
-	return f.teamSession(f.call.Call, p, f.Identity.depotKey(p))
+// depotKeyTeamDeps returns a session with the key that the command shows to the depot.
+func (f *Factory) depotKeyTeamDeps(p *localstate.Plane) team.Deps {
+	return f.teamDeps(f.rootCall.Call, p, f.Identity.depotPassKey(p))
 }
 
 // touchPromptKey asks for each touch of a security key.

@@ -23,25 +23,25 @@ const (
 	KeyVariable    = "FLEET_SIGN_KEY"
 )
 
-// HideSecrets removes a job's key and invitation from this process's environment, so that child processes do not
+// HideJobSecrets removes a job's key and invitation from this process's environment, so that child processes do not
 // inherit them. The returned getenv function still provides them.
 //
-// The variables are set to command.WithheldSecret rather than unset. A child that runs fleet then fails, instead of acting as
+// The variables are set to command.SecretPlaceholder rather than unset. A child that runs fleet then fails, instead of acting as
 // the account's owner.
-func HideSecrets(getenv func(string) string) func(string) string {
+func HideJobSecrets(getenv func(string) string) func(string) string {
 	hidden := map[string]string{}
 	for _, variable := range []string{InviteVariable, KeyVariable} {
 		if command.IsSecretContent(os.Getenv(variable)) {
 			hidden[variable] = getenv(variable)
-			os.Setenv(variable, command.WithheldSecret)
+			os.Setenv(variable, command.SecretPlaceholder)
 		}
 	}
 	return func(name string) string { return cmp.Or(hidden[name], getenv(name)) }
 }
 
-// variableContent returns the file that a variable contains.
-func variableContent(variable, value string) ([]byte, error) {
-	if value == command.WithheldSecret {
+// decodeSecretVariable returns the file that a variable contains.
+func decodeSecretVariable(variable, value string) ([]byte, error) {
+	if value == command.SecretPlaceholder {
 		return nil, fault.Usagef("%s contained a secret, and fleet never passes secrets to subcommands or other programs in the environment", variable).
 			WithHint(`pass the path of a file instead: f=$(mktemp); printf '%%s\n' "$%[1]s" >"$f"; export %[1]s="$f"`, variable)
 	}
@@ -58,14 +58,14 @@ func keyFromEnv(c *command.Call) *keyring.Source {
 	case value == "":
 		return nil
 	case command.IsSecretContent(value):
-		return keyring.NewEnvSource(KeyVariable, func() ([]byte, error) { return variableContent(KeyVariable, value) })
+		return keyring.NewContentSource(KeyVariable, func() ([]byte, error) { return decodeSecretVariable(KeyVariable, value) })
 	default:
 		return keyring.NewSource(KeyVariable, c.ResolvePath(value))
 	}
 }
 
-// describeInvitation returns a name for the value of InviteVariable that is safe to print.
-func describeInvitation(value string) string {
+// describeInviteVariable returns a name for the value of InviteVariable that is safe to print.
+func describeInviteVariable(value string) string {
 	if command.IsSecretContent(value) {
 		return "the content of " + InviteVariable
 	}
@@ -77,7 +77,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	const asPerson = "to log in as a user, unset the variable and run"
 	logIn := remedy.Fix(asPerson, "login", "--invite-file", "FILE").WithPlaceholder()
 	if command.IsSecretContent(value) {
-		text, err = variableContent(InviteVariable, value)
+		text, err = decodeSecretVariable(InviteVariable, value)
 	} else {
 		text, err = localstate.ReadInvitation(value)
 		logIn = remedy.Fix(asPerson, "login", "--invite-file", value)
@@ -89,11 +89,11 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	invited, err := invitation.Parse(text)
 	switch {
 	case err != nil:
-		return nil, fault.Usagef("cannot read %s: %w", describeInvitation(value), err)
+		return nil, fault.Usagef("cannot read %s: %w", describeInviteVariable(value), err)
 	case invited.Secret.Empty():
-		return nil, fault.Usagef("%s is empty; a pipe can be read by only one command", describeInvitation(value))
+		return nil, fault.Usagef("%s is empty; a pipe can be read by only one command", describeInviteVariable(value))
 	case !invited.Reusable:
-		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInvitation(value)).WithSteps(logIn)
+		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInviteVariable(value)).WithSteps(logIn)
 	}
 
 	return &invited, nil

@@ -23,15 +23,15 @@ func (a *muxRun) forwardInput() {
 			return
 		}
 
-		n, err := a.lockAndRead(buf) // after an error, an empty frame ends the input
-		if err != nil && a.streams&StdinTerminal != 0 && (err != io.EOF || terminalWidth(int(a.stdin.Fd())) == 0) {
+		n, err := a.readStdinKeepLock(buf) // after an error, an empty frame ends the input
+		if err != nil && a.streamFlags&StdinTerminal != 0 && (err != io.EOF || terminalWidth(int(a.stdin.Fd())) == 0) {
 			a.inputMu.Unlock()
 			a.sendFrame(Signal, int64(syscall.SIGHUP), nil) // the window was closed, and nobody has ended the input
 			return
 		}
 
 		if err != nil && !stdio.IsEndOfInput(err) {
-			a.readErr.Store(&err)
+			a.stdinErr.Store(&err)
 		}
 
 		a.recordInput(buf[:n])
@@ -48,8 +48,8 @@ func (a *muxRun) forwardInput() {
 	}
 }
 
-// lockAndRead reads standard input, and returns with a.inputMu held. It waits without the lock, because rejoinArgs needs it.
-func (a *muxRun) lockAndRead(buf []byte) (int, error) {
+// readStdinKeepLock reads standard input, and returns with a.inputMu held. It waits without the lock, because rejoinArgs needs it.
+func (a *muxRun) readStdinKeepLock(buf []byte) (int, error) {
 	for {
 		for !stdio.WaitReadable(int(a.stdin.Fd()), time.Hour) {
 		}
@@ -60,7 +60,7 @@ func (a *muxRun) lockAndRead(buf []byte) (int, error) {
 			return n, err
 		}
 		a.inputMu.Unlock()
-		stdio.NewStream(a.stdin).AwaitInput()
+		stdio.NewBlockingFile(a.stdin).AwaitInput()
 	}
 }
 
@@ -85,9 +85,9 @@ func (a *muxRun) recentInput() []byte {
 	return slices.Concat(a.inputRing[oldest:], a.inputRing[:oldest])
 }
 
-// inputToFile writes a.inputRing to an unlinked file. It returns a descriptor that fleet-host inherits, or 0
+// saveInputForRejoin writes a.inputRing to an unlinked file. It returns a descriptor that fleet-host inherits, or 0
 // if there is no input or the file cannot be written.
-func (a *muxRun) inputToFile() int {
+func (a *muxRun) saveInputForRejoin() int {
 	if len(a.inputRing) == 0 {
 		return 0
 	}

@@ -33,7 +33,7 @@
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
 //     the mux ends, fleet-host sends the part that the session has not received, so no input is
 //     repeated or lost.
-//   - fleet catches signals before it sends the frame frontend.Go, which allows the session to start.
+//   - fleet catches signals before it sends the Go frame, which allows the session to start.
 //     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
 //     that none is lost.
 //   - Every wait has a deadline, except waiting for the command to end and waiting for the user's
@@ -85,9 +85,9 @@ const (
 	inputReplaySize = 4<<20 + 256<<10
 )
 
-// Try runs the command through the mux if possible. If "done" is false, the caller must run fleet-host
+// TryViaMux runs the command through the mux if possible. If "done" is false, the caller must run fleet-host
 // with the command line in hostArgs. The callback raiseMaxProcs() raises GOMAXPROCS when more threads are needed.
-func Try(args []string, raiseMaxProcs func()) (exit int, done bool, hostArgs []string) {
+func TryViaMux(args []string, raiseMaxProcs func()) (exit int, done bool, hostArgs []string) {
 	exe, err := os.Executable()
 	if err != nil {
 		return 0, false, args
@@ -95,8 +95,8 @@ func Try(args []string, raiseMaxProcs func()) (exit int, done bool, hostArgs []s
 
 	uid := os.Getuid()
 	dir := clipath.SocketDir(os.Getenv, uid)
-	host, found, _ := clipath.FindProgram(exe, "fleet-host")
-	if !found || !clipath.IsPrivate(dir, uid) {
+	host, found, _ := clipath.FindHelperProgram(exe, "fleet-host")
+	if !found || !clipath.IsPrivateDir(dir, uid) {
 		return 0, false, args
 	}
 
@@ -107,19 +107,19 @@ func Try(args []string, raiseMaxProcs func()) (exit int, done bool, hostArgs []s
 
 	// Nothing is closed here, because this process soon ends or executes fleet-host.
 	a := muxRun{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, raiseMaxProcs: raiseMaxProcs}
-	return a.run(clipath.BuildID(host))
+	return a.run(clipath.ModTimeBuildID(host))
 }
 
 type muxRun struct {
 	socket                rawFD
-	pipe                  rawFD // the read end of the pipe that carries the command's output
+	outputPipe            rawFD // the read end of the pipe that carries the command's output
 	args                  []string
 	stdin, stdout, stderr *os.File
 	raiseMaxProcs         func()
 
 	sessionID     string
-	machineID     string // its ID, once the mux has sent it
-	streams       StreamFlags
+	machineID     string // empty until the mux has sent it
+	streamFlags   StreamFlags
 	begun         atomic.Bool
 	outputOffset  int64         // the offset of the next byte of the session's output
 	writeErrno    syscall.Errno // why writing the output failed, or 0
@@ -130,7 +130,7 @@ type muxRun struct {
 	inputBytesRead int64      // how many bytes of standard input were read
 	inputRing      []byte     // the last inputReplaySize bytes of standard input, as a ring: byte N is at N % inputReplaySize
 
-	readErr atomic.Pointer[error] // why reading standard input failed
+	stdinErr atomic.Pointer[error] // why reading standard input failed
 
 	sendMu             sync.Mutex
 	sendBuf            []byte           // the buffer of sendFrame
@@ -159,7 +159,7 @@ func (a *muxRun) run(buildTime int64) (exit int, done bool, hostArgs []string) {
 	if a.sendFrame(Go, 0, nil) == nil {
 		if exit, err = a.followOutput(); err == nil {
 			if exit == exitInterrupted {
-				interrupt.StopParentScript(syscall.Signal(a.lastCaughtSignal.Load()))
+				interrupt.ReraiseSIGINTInScript(syscall.Signal(a.lastCaughtSignal.Load()))
 			}
 			return exit, true, nil
 		}
@@ -178,7 +178,7 @@ func (a *muxRun) run(buildTime int64) (exit int, done bool, hostArgs []string) {
 	}
 
 	if a.outputOffset > 0 && !a.isExec() {
-		stdio.NewStream(a.stderr).WriteString("fleet: fleet-host exited before the output was complete\nhint: run the command again\n")
+		stdio.NewBlockingFile(a.stderr).WriteString("fleet: fleet-host exited before the output was complete\nhint: run the command again\n")
 		return exitFailure, true, nil
 	}
 
@@ -205,7 +205,7 @@ func (a *muxRun) rejoinArgs() []string {
 		return a.args
 	}
 
-	a.inputMu.Lock() // never unlocked: feed must read nothing more, so that fleet-host gets the rest of the input
+	a.inputMu.Lock() // never unlocked: forwardInput must read nothing more, so that fleet-host gets the rest of the input
 	sig := syscall.Signal(0)
 	// If no frame arrived after the last signal was sent, the mux may have exited before it forwarded
 	// that signal. fleet-host then sends the signal again.
@@ -214,7 +214,7 @@ func (a *muxRun) rejoinArgs() []string {
 	}
 
 	state := a.sessionID + "@" + strconv.FormatInt(a.outputOffset, 10) + ":" + strconv.Itoa(int(sig)) +
-		":" + strconv.FormatInt(a.inputBytesRead, 10) + ":" + strconv.Itoa(a.inputToFile())
+		":" + strconv.FormatInt(a.inputBytesRead, 10) + ":" + strconv.Itoa(a.saveInputForRejoin())
 	if a.machineID != "" {
 		state += "/" + a.machineID
 	}
@@ -230,8 +230,8 @@ func (a *muxRun) sendRequest(buildTime int64) error {
 	}
 
 	a.sessionID = sessionid.New()
-	a.streams = a.examineStreams()
-	request := Request{Session: a.sessionID, Dir: dir, Width: terminalWidth(int(a.stdout.Fd())), Streams: a.streams, Args: a.args, Environ: os.Environ()}.encode()
+	a.streamFlags = a.examineStreams()
+	request := Request{SessionID: a.sessionID, WorkDir: dir, TerminalWidth: terminalWidth(int(a.stdout.Fd())), Streams: a.streamFlags, Args: a.args, Environ: os.Environ()}.encode()
 	if len(request) > MaxRequest {
 		return errRequest
 	}
@@ -241,7 +241,7 @@ func (a *muxRun) sendRequest(buildTime int64) error {
 		return err
 	}
 
-	a.pipe = rawFD(ends[0])
+	a.outputPipe = rawFD(ends[0])
 	syscall.CloseOnExec(ends[0])
 	err = syscall.SetNonblock(ends[1], true) // so that the mux can poll the pipe
 	if err == nil {
@@ -284,18 +284,18 @@ func (a *muxRun) examineStreams() (s StreamFlags) {
 func (a *muxRun) sendFrame(kind byte, n int64, p []byte) error {
 	a.sendMu.Lock()
 	defer a.sendMu.Unlock()
-	a.sendBuf = append(AppendFrame(a.sendBuf[:0], kind, n), p...)
+	a.sendBuf = append(AppendFrameHeader(a.sendBuf[:0], kind, n), p...)
 	_, err := a.socket.Write(a.sendBuf)
 	return err
 }
 
-// forwardSignals forwards signals to the mux until the channel is closed. The mux applies the same interrupt.Rule. forwardSignals
+// forwardSignals forwards signals to the mux until the channel is closed. The mux applies the same interrupt.Policy. forwardSignals
 // exits this process if the mux takes too long to disconnect, or if the output stalls after the first signal.
 func (a *muxRun) forwardSignals(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)
 
-	var rule interrupt.Policy
+	var rule interrupt.SignalPolicy
 	disconnecting := false
 	for s := range signals {
 		sig, ok := s.(syscall.Signal)
@@ -331,8 +331,8 @@ func (a *muxRun) forwardSignals(signals <-chan os.Signal) {
 
 // exitIfStalled exits this process if nobody reads its output. It returns when "done" is closed.
 func (a *muxRun) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
-	if interrupt.AwaitStall(done, a.stdout, a.stderr) {
-		interrupt.StopParentScript(sig)
+	if interrupt.AwaitOutputStall(done, a.stdout, a.stderr) {
+		interrupt.ReraiseSIGINTInScript(sig)
 		os.Exit(exitInterrupted)
 	}
 }
@@ -340,11 +340,11 @@ func (a *muxRun) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
 // exitNow exits this process without waiting for the mux.
 func (a *muxRun) exitNow(sig syscall.Signal) {
 	if a.begun.Load() {
-		stdio.NewStream(a.stderr).WriteString("fleet: interrupted; the session is still running\n")
+		stdio.NewBlockingFile(a.stderr).WriteString("fleet: interrupted; the session is still running\n")
 	} else {
-		stdio.NewStream(a.stderr).WriteString("fleet: interrupted; the session may have started\n")
+		stdio.NewBlockingFile(a.stderr).WriteString("fleet: interrupted; the session may have started\n")
 	}
-	interrupt.StopParentScript(sig)
+	interrupt.ReraiseSIGINTInScript(sig)
 	os.Exit(exitInterrupted)
 }
 
@@ -372,7 +372,7 @@ func (a *muxRun) followOutput() (exit int, err error) {
 	a.begun.Store(true)
 	buf := make([]byte, spliceThreshold)
 	for {
-		kind, n, err := ReadFrame(a.pipe)
+		kind, n, err := ReadFrameHeader(a.outputPipe)
 		if err != nil {
 			return 0, err
 		}
@@ -382,9 +382,9 @@ func (a *muxRun) followOutput() (exit int, err error) {
 		case Stdout, Stderr, Notice:
 			err = a.copyOutput(kind, n, buf)
 		case NoticeIfInput:
-			err = a.warnOfInput(n, buf)
+			err = a.warnIfInputPending(n, buf)
 		case Machine:
-			err = a.readMachine(n, buf)
+			err = a.readMachineID(n, buf)
 		case Gap:
 			a.outputOffset += n
 		case Exit:
@@ -401,11 +401,11 @@ func (a *muxRun) followOutput() (exit int, err error) {
 // handleExit handles an Exit frame. A command that lost input or output is no success, even if it exited with 0.
 func (a *muxRun) handleExit(code int64) (exit int, err error) {
 	if code == 0 && a.writeErrno != 0 {
-		return a.writeFailureExit()
+		return a.exitForWriteFailure()
 	}
 
-	if err := a.readErr.Load(); err != nil {
-		stdio.NewStream(a.stderr).WriteString("fleet: the command got only part of its input: " + (*err).Error() + "\n")
+	if err := a.stdinErr.Load(); err != nil {
+		stdio.NewBlockingFile(a.stderr).WriteString("fleet: the command got only part of its input: " + (*err).Error() + "\n")
 		if code == 0 {
 			return exitExecFailure, nil
 		}
@@ -414,22 +414,22 @@ func (a *muxRun) handleExit(code int64) (exit int, err error) {
 	return int(byte(code)), nil
 }
 
-// readMachine handles a Machine frame of n bytes.
-func (a *muxRun) readMachine(n int64, buf []byte) error {
+// readMachineID handles a Machine frame of n bytes.
+func (a *muxRun) readMachineID(n int64, buf []byte) error {
 	if n > int64(len(buf)) {
 		return errFrame
 	}
-	if _, err := io.ReadFull(a.pipe, buf[:n]); err != nil {
+	if _, err := io.ReadFull(a.outputPipe, buf[:n]); err != nil {
 		return err
 	}
 	a.machineID = string(buf[:n])
 	return nil
 }
 
-// warnOfInput handles an NoticeIfInput frame of n bytes.
-func (a *muxRun) warnOfInput(n int64, buf []byte) error {
+// warnIfInputPending handles a NoticeIfInput frame of n bytes.
+func (a *muxRun) warnIfInputPending(n int64, buf []byte) error {
 	if a.warnedOfInput || stdin.Poll(int(a.stdin.Fd()), 0) != stdin.HasData {
-		_, err := io.CopyN(io.Discard, a.pipe, n)
+		_, err := io.CopyN(io.Discard, a.outputPipe, n)
 		return err
 	}
 	a.warnedOfInput = true
@@ -439,19 +439,19 @@ func (a *muxRun) warnOfInput(n int64, buf []byte) error {
 // copyOutput moves n bytes from the pipe to standard output or standard error, depending on kind. After
 // a write has failed, it reads and drops the session's output.
 func (a *muxRun) copyOutput(kind byte, n int64, buf []byte) error {
-	to := stdio.NewStream(a.stderr)
+	to := stdio.NewBlockingFile(a.stderr)
 	if kind == Stdout {
-		to = stdio.NewStream(a.stdout)
+		to = stdio.NewBlockingFile(a.stdout)
 	}
 
 	if n >= spliceThreshold && a.outputOffset > pipeSize && !a.pipeEnlarged {
 		a.pipeEnlarged = true
-		enlargePipe(int(a.pipe), pipeSize)
+		enlargePipe(int(a.outputPipe), pipeSize)
 	}
 
 	for n > 0 {
 		if n >= spliceThreshold && kind != Notice && a.writeErrno == 0 {
-			if moved, _ := splice(int(a.pipe), int(to.Fd()), n); moved > 0 {
+			if moved, _ := splice(int(a.outputPipe), int(to.Fd()), n); moved > 0 {
 				n -= moved
 				a.outputOffset += moved
 				continue
@@ -460,7 +460,7 @@ func (a *muxRun) copyOutput(kind byte, n int64, buf []byte) error {
 			// error only if the fallback fails too.
 		}
 
-		m, err := a.pipe.Read(buf[:min(n, int64(len(buf)))])
+		m, err := a.outputPipe.Read(buf[:min(n, int64(len(buf)))])
 		if err != nil {
 			return err
 		}
@@ -494,10 +494,10 @@ func errno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// writeFailureExit decides what happens after writing the output has failed. If the reader closed the pipe, as
+// exitForWriteFailure decides what happens after writing the output has failed. If the reader closed the pipe, as
 // head(1) does, the result is the exit code for SIGPIPE. For other failures, it returns the error so
 // that fleet-host takes over. If fleet-host cannot continue the command, it prints the error itself.
-func (a *muxRun) writeFailureExit() (exit int, err error) {
+func (a *muxRun) exitForWriteFailure() (exit int, err error) {
 	exec := a.isExec()
 	if a.writeErrno == syscall.EPIPE && (exec || a.outputOffset > 0) {
 		return 128 + int(syscall.SIGPIPE), nil
@@ -505,6 +505,6 @@ func (a *muxRun) writeFailureExit() (exit int, err error) {
 	if exec || a.outputOffset == 0 {
 		return 0, a.writeErrno
 	}
-	stdio.NewStream(a.stderr).WriteString("fleet: write /dev/stdout: " + a.writeErrno.Error() + "\n")
+	stdio.NewBlockingFile(a.stderr).WriteString("fleet: write /dev/stdout: " + a.writeErrno.Error() + "\n")
 	return exitFailure, nil
 }

@@ -84,19 +84,19 @@ func (h *host) say(b byte) {
 
 // send sends a frame and the output that follows it.
 func (h *host) send(kind byte, text string) {
-	if _, err := h.pipe.Write(append(AppendFrame(nil, kind, int64(len(text))), text...)); err != nil {
+	if _, err := h.pipe.Write(append(AppendFrameHeader(nil, kind, int64(len(text))), text...)); err != nil {
 		h.t.Error(err)
 	}
 }
 
 func (h *host) number(kind byte, n int64) {
-	if _, err := h.pipe.Write(AppendFrame(nil, kind, n)); err != nil {
+	if _, err := h.pipe.Write(AppendFrameHeader(nil, kind, n)); err != nil {
 		h.t.Error(err)
 	}
 }
 
 func (h *host) expect(kind byte, n int64) {
-	if k, got, err := ReadFrame(h); err != nil || k != kind || got != n {
+	if k, got, err := ReadFrameHeader(h); err != nil || k != kind || got != n {
 		h.t.Errorf("%q %d %v, want %q %d", k, got, err, kind, n)
 	}
 }
@@ -180,7 +180,7 @@ func rejoined(state string) []string {
 func TestOutputAndExitCodeArrive(t *testing.T) {
 	large := strings.Repeat("x", 3*spliceThreshold+1)
 	c := served(t, func(h *host) {
-		if r := h.req; !sessionid.IsValid(r.Session) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.Width != 0 {
+		if r := h.req; !sessionid.IsValid(r.SessionID) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.TerminalWidth != 0 {
 			t.Errorf("request: got %+v, want a session ID, the client's arguments and HOME, and width 0", r)
 		}
 		h.expect(Go, 0)
@@ -247,8 +247,8 @@ func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 			h.send(Stdout, "1")
 		}, "4294967297:0:0"},
 		"in a frame":             {func(h *host) { h.pipe.Write([]byte{Stdout, 0, 0, 0}) }, "0:0:0"},
-		"in the output":          {func(h *host) { h.pipe.Write(append(AppendFrame(nil, Stdout, 9), "12"...)) }, "2:0:0"},
-		"in much output":         {func(h *host) { h.pipe.Write(append(AppendFrame(nil, Stdout, 1<<40), "123"...)) }, "3:0:0"},
+		"in the output":          {func(h *host) { h.pipe.Write(append(AppendFrameHeader(nil, Stdout, 9), "12"...)) }, "2:0:0"},
+		"in much output":         {func(h *host) { h.pipe.Write(append(AppendFrameHeader(nil, Stdout, 1<<40), "123"...)) }, "3:0:0"},
 		"after an unknown frame": {func(h *host) { h.number('?', 0) }, "0:0:0"},
 	} {
 		got := served(t, func(h *host) {
@@ -406,7 +406,7 @@ func TestSignalFromTimeoutCountsOnce(t *testing.T) {
 		close(signals)
 		a.forwardSignals(signals)
 		syscall.Close(ends[0])
-		if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrame(nil, Signal, 15)) {
+		if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrameHeader(nil, Signal, 15)) {
 			t.Errorf("frames: got %q, error %v; want a single SIGTERM", got, err)
 		}
 	})
@@ -474,7 +474,7 @@ func TestOnlyExecIsRejoined(t *testing.T) {
 	}
 }
 func FuzzParseRequest(f *testing.F) {
-	f.Add(string(Request{Session: id, Dir: "/", Args: words, Width: 80, Environ: []string{"A=b", "HOME=/x"}}.encode()[4:]))
+	f.Add(string(Request{SessionID: id, WorkDir: "/", Args: words, TerminalWidth: 80, Environ: []string{"A=b", "HOME=/x"}}.encode()[4:]))
 	f.Add(id + "\x00/\x000\x00-1\x000")
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := ParseRequest(text)
@@ -490,11 +490,11 @@ func FuzzParseRequest(f *testing.F) {
 }
 
 func FuzzReadFrame(f *testing.F) {
-	f.Add(AppendFrame(nil, Stdout, 6))
+	f.Add(AppendFrameHeader(nil, Stdout, 6))
 	f.Add([]byte{Exit, 0xff, 0, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		kind, n, err := ReadFrame(bytes.NewReader(b))
-		if err == nil && (n < 0 || !bytes.HasPrefix(b, AppendFrame(nil, kind, n))) {
+		kind, n, err := ReadFrameHeader(bytes.NewReader(b))
+		if err == nil && (n < 0 || !bytes.HasPrefix(b, AppendFrameHeader(nil, kind, n))) {
 			t.Errorf("ReadFrame: got kind %q, %d; want an error or a frame that encodes to the input", kind, n)
 		}
 	})

@@ -53,8 +53,8 @@ const MaxInput = 128 << 10
 // frameSize is the size of a frame header in bytes.
 const frameSize = 9
 
-// AppendFrame appends an encoded frame header to b.
-func AppendFrame(b []byte, kind byte, n int64) []byte {
+// AppendFrameHeader appends an encoded frame header to b.
+func AppendFrameHeader(b []byte, kind byte, n int64) []byte {
 	b = append(b, kind)
 	for shift := 56; shift >= 0; shift -= 8 {
 		b = append(b, byte(n>>shift))
@@ -62,8 +62,8 @@ func AppendFrame(b []byte, kind byte, n int64) []byte {
 	return b
 }
 
-// ReadFrame reads a frame header. The caller reads the payload, if any.
-func ReadFrame(r io.Reader) (kind byte, n int64, err error) {
+// ReadFrameHeader reads a frame header. The caller reads the payload, if any.
+func ReadFrameHeader(r io.Reader) (kind byte, n int64, err error) {
 	b := make([]byte, frameSize)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return 0, 0, err
@@ -85,12 +85,12 @@ const MaxRequest = 512 << 10
 
 // Request describes a command that fleet asks the mux to run.
 type Request struct {
-	Session string // the ID for the new session
-	Dir     string // the working directory
-	Width   int    // terminal width, or 0 if standard output is not a terminal
-	Streams StreamFlags
-	Args    []string
-	Environ []string
+	SessionID     string // the ID for the new session
+	WorkDir       string // the working directory
+	TerminalWidth int    // terminal width, or 0 if standard output is not a terminal
+	Streams       StreamFlags
+	Args          []string
+	Environ       []string
 }
 
 // StreamFlags has what the mux cannot see of fleet's standard input and standard error.
@@ -111,7 +111,7 @@ func (r *Request) ClientStreams() StreamFlags { return r.Streams }
 // encode encodes the request, using NUL bytes as separators. Arguments, paths and environment variables
 // cannot contain NUL.
 func (r Request) encode() []byte {
-	head := []string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args)), strconv.Itoa(int(r.Streams))}
+	head := []string{r.SessionID, r.WorkDir, strconv.Itoa(r.TerminalWidth), strconv.Itoa(len(r.Args)), strconv.Itoa(int(r.Streams))}
 	return encodeMessage(strings.Join(slices.Concat(head, r.Args, r.Environ), "\x00"))
 }
 
@@ -137,7 +137,7 @@ func ParseRequest(text string) (*Request, error) {
 		return nil, errRequest
 	}
 
-	return &Request{Session: fields[0], Dir: fields[1], Width: width, Streams: StreamFlags(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
+	return &Request{SessionID: fields[0], WorkDir: fields[1], TerminalWidth: width, Streams: StreamFlags(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
 }
 
 // errRequest means that a request is invalid.

@@ -11,22 +11,22 @@ import (
 )
 
 func TestWarningShowsNoNegativeAge(t *testing.T) {
-	if got := describeConfirmation(90); got != "at most 1m30s ago" {
+	if got := describeRecordAge(90); got != "at most 1m30s ago" {
 		t.Errorf(`confirmed(90): got %q, want "at most 1m30s ago"`, got)
 	}
-	if got := describeConfirmation(-90); strings.Contains(got, "ago") {
+	if got := describeRecordAge(-90); strings.Contains(got, "ago") {
 		t.Errorf(`confirmed(-90): got %q, want text without "ago"`, got)
 	}
 }
 
 func TestClientGetsNoOutdatedWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &agent{server: new(Server), token: secret.FromString("token"), warning: "the plane is silent", matchedAt: time.Now()}
+		g := &agentdState{server: new(Server), token: secret.FromString("token"), identityWarning: "the plane is silent", verifiedAt: time.Now()}
 		checks := 0
 		recheck := func() {
 			time.Sleep(warningTTL / 2)
 			checks++
-			g.warning = ""
+			g.identityWarning = ""
 			g.isRechecking = false
 		}
 
@@ -42,10 +42,10 @@ func TestClientGetsNoOutdatedWarning(t *testing.T) {
 
 func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 	machine := wire.NewMachineID()
-	g := &agent{server: new(Server), machine: machine}
+	g := &agentdState{server: new(Server), machineID: machine}
 	for _, first := range []bool{true, false} {
 		id := &wire.Identity{Machine: machine, Credential: wire.CredentialUnproven, Row: &wire.IdentityRow{Machine: machine, FirstCheck: first}}
-		warning, err := g.matchIdentity(id)
+		warning, err := g.verifyIdentity(id)
 		if err != nil || (warning == "") != first {
 			t.Errorf("first check %t: %q, %v", first, warning, err)
 		}
@@ -54,7 +54,7 @@ func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 
 func TestIdentityFromFirstCheckInIsCheckedAgain(t *testing.T) { // R5
 	synctest.Test(t, func(t *testing.T) {
-		g := &agent{server: new(Server), token: secret.FromString("token"), matchedTooEarly: true, matchedAt: time.Now()}
+		g := &agentdState{server: new(Server), token: secret.FromString("token"), verifiedTooEarly: true, verifiedAt: time.Now()}
 		time.Sleep(2 * warningTTL)
 		checked := false
 		g.refreshWarning(t.Context(), func() { checked = true })

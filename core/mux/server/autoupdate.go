@@ -16,24 +16,24 @@ type UpdateTarget struct {
 	Hello        mux.Hello // the request that first reached this machine's agent
 	Conn         *ssh.Conn
 	AgentVersion string // the version of the agent
-	// Status returns the status of the agent.
-	Status func(ctx context.Context) (*wire.AgentStatus, error)
-	// Report records the update's progress for status reports. "message" is an optional message for the next client
+	// AgentStatus returns the status of the agent.
+	AgentStatus func(ctx context.Context) (*wire.AgentStatus, error)
+	// ReportProgress records the update's progress for status reports. "message" is an optional message for the next client
 	// to display.
-	Report func(u wire.MuxUpdate, message string)
+	ReportProgress func(u wire.MuxUpdate, message string)
 	// HoldOpen keeps the connection and the server running until done() is called.
 	HoldOpen func() (done func())
 }
 
 // startAutoUpdate starts Config.AutoUpdate in the background, once per connection, except at a relay. Serve waits for it to finish. The
 // caller holds g.mu.
-func (g *agent) startAutoUpdate(version string) {
+func (g *agentdState) startAutoUpdate(version string) {
 	s := g.server
-	if s.AutoUpdate == nil || g.upkeepStarted || g.hello.Relay != nil {
+	if s.AutoUpdate == nil || g.autoUpdateStarted || g.firstHello.RelayPass != nil {
 		return
 	}
 
-	g.upkeepStarted = true
+	g.autoUpdateStarted = true
 	s.wg.Go(func() { // this goroutine ends when the connection ends
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
@@ -46,8 +46,8 @@ func (g *agent) startAutoUpdate(version string) {
 			}
 		})
 
-		s.AutoUpdate(ctx, UpdateTarget{Hello: g.hello, Conn: g.conn, AgentVersion: version, Report: g.reportUpdate,
-			Status: func(ctx context.Context) (*wire.AgentStatus, error) {
+		s.AutoUpdate(ctx, UpdateTarget{Hello: g.firstHello, Conn: g.conn, AgentVersion: version, ReportProgress: g.recordUpdateStatus,
+			AgentStatus: func(ctx context.Context) (*wire.AgentStatus, error) {
 				client := agentclient.New(internalDialer{g.socket, g})
 				defer client.Close()
 				return client.Status(ctx)
@@ -65,27 +65,27 @@ func (g *agent) startAutoUpdate(version string) {
 
 // internalDialer is the dialer for the server's own requests to an agent.
 type internalDialer struct {
-	*ssh.AgentSocket
-	agent *agent
+	*ssh.AgentdDialer
+	agent *agentdState
 }
 
 func (k internalDialer) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return k.agent.internalToken(ctx, renew)
 }
 
-func (g *agent) reportUpdate(u wire.MuxUpdate, message string) {
-	u.Machine, u.At = g.machine, wire.Time{Time: time.Now().UTC()}
+func (g *agentdState) recordUpdateStatus(u wire.MuxUpdate, message string) {
+	u.Machine, u.At = g.machineID, wire.Time{Time: time.Now().UTC()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.update = &u
+	g.autoUpdateStatus = &u
 	if message != "" {
 		g.pendingNotice = message
 	}
 }
 
-// appendNotice appends the pending message in g.pendingNotice to the warning. It clears that field, so that only one client
+// takeNoticeInto appends the pending message in g.pendingNotice to the warning. It clears that field, so that only one client
 // gets the message. The caller holds g.mu.
-func (g *agent) appendNotice(warning string) string {
+func (g *agentdState) takeNoticeInto(warning string) string {
 	news := g.pendingNotice
 	g.pendingNotice = ""
 	switch {
@@ -105,7 +105,7 @@ func (w *sharedConn) addBackgroundTasks(n int) {
 	w.usedAt = time.Now()
 }
 
-func (w *sharedConn) isBusy() bool {
+func (w *sharedConn) hasBackgroundTasks() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.backgroundTasks > 0

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// maxEarlyOutput is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
+	// maxEarlyOutput is how many bytes of output can be buffered before BeginSession. This amount fits into a pipe, so
 	// Begin never blocks on the client when it flushes the buffer.
 	maxEarlyOutput = 32 << 10
 	// maxBufferedOutput is how many bytes of output are buffered before they are flushed to the pipe.
@@ -33,36 +33,36 @@ const (
 	frameHeadroom = 9
 )
 
-// Call is a command that the mux runs for its client, the program fleet. Package quick describes
+// Call is a command that the mux runs for its client, the program fleet. Package frontend describes
 // how the two programs work together.
 type Call struct {
 	*frontend.Request
 	signalRouter
-	id          string // see CommandIDOf
-	server      *Server
-	conn        net.Conn
-	pipe        *os.File
-	clientReady chan struct{} // closed when the client has sent frontend.Go
-	clientGone  chan struct{} // closed when the client has disconnected
-	input       chan []byte   // the input that the client has sent
-	freeInput   chan []byte   // a buffer whose input the command has read
+	commandID        string // see CommandIDOf
+	server           *Server
+	conn             net.Conn
+	outputPipe       *os.File
+	clientReady      chan struct{} // closed when the client has sent frontend.Go
+	clientGone       chan struct{} // closed when the client has disconnected
+	input            chan []byte   // the input that the client has sent
+	reusableInputBuf chan []byte   // a buffer whose input the command has read
 
-	mu          sync.Mutex // held while something is written to the pipe
-	begun       bool
-	earlyOutput []byte // frames buffered until Begin is called
-	ctx         context.Context
-	autoBegin   bool  // call Begin automatically when earlyOutput is full (see EnableStreaming)
-	writeErr    error // set when the client reports that it cannot write the output
-	cancel      context.CancelCauseFunc
-	frameKind   byte   // the frame kind of the buffered output, such as frontend.Stdout
-	frame       []byte // space for a frame header, followed by the collected output
+	mu             sync.Mutex // held while something is written to the pipe
+	begun          bool
+	earlyOutput    []byte // frames buffered until BeginSession is called
+	ctx            context.Context
+	autoBegin      bool  // call BeginSession automatically when earlyOutput is full (see EnableAutoBegin)
+	clientWriteErr error // set when the client reports that it cannot write the output
+	cancelSession  context.CancelCauseFunc
+	frameKind      byte   // the frame kind of the buffered output, such as frontend.Stdout
+	outputFrame    []byte // space for a frame header, followed by the collected output
 }
 
-// serveCall runs a command on behalf of a client. If it returns without calling Call.Begin, the client falls back
+// serveCall runs a command on behalf of a client. If it returns without calling Call.BeginSession, the client falls back
 // to running the command itself.
 func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	socket, ok := conn.(*net.UnixConn)
-	if !ok || s.Run == nil || h.Build.Program != s.Build.Program {
+	if !ok || s.RunCommand == nil || h.Build.ProgramModTime != s.Build.ProgramModTime {
 		return
 	}
 
@@ -79,7 +79,7 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 
 	req, err := frontend.ParseRequest(string(text))
-	if err != nil || !wire.IsSessionID(req.Session) {
+	if err != nil || !wire.IsSessionID(req.SessionID) {
 		return
 	}
 
@@ -87,8 +87,8 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, clientReady: make(chan struct{}), clientGone: make(chan struct{}),
-		input: make(chan []byte, 1), freeInput: make(chan []byte, 1), frame: make([]byte, frameHeadroom, frameHeadroom+4096)}
+	c := &Call{Request: req, commandID: rand.Text(), server: s, ctx: ctx, conn: conn, outputPipe: pipe, clientReady: make(chan struct{}), clientGone: make(chan struct{}),
+		input: make(chan []byte, 1), reusableInputBuf: make(chan []byte, 1), outputFrame: make([]byte, frameHeadroom, frameHeadroom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 
@@ -109,11 +109,11 @@ func (s *Server) serveCall(ctx context.Context, h mux.Hello, conn net.Conn) {
 
 	if c.begun && ok {
 		c.flush()
-		pipe.Write(frontend.AppendFrame(nil, frontend.Exit, int64(exit)))
+		pipe.Write(frontend.AppendFrameHeader(nil, frontend.Exit, int64(exit)))
 	}
 }
 
-// runRecovering calls Config.Run, and returns ok=false if Run panics. It logs the panic. The mux's other commands
+// runRecovering calls Config.RunCommand, and returns ok=false if RunCommand panics. It logs the panic. The mux's other commands
 // keep running, and fleet-host takes over the one that panicked.
 func (s *Server) runRecovering(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
@@ -124,14 +124,14 @@ func (s *Server) runRecovering(ctx context.Context, c *Call) (exit int, ok bool)
 				time.Now().UTC().Format(time.RFC3339), s.Build.Version, value, debug.Stack())
 		}
 	}()
-	return s.Run(ctx, c), true
+	return s.RunCommand(ctx, c), true
 }
 
 // readFrames receives the client's frames and acts on them until the client disconnects.
 func (c *Call) readFrames() {
 	began := false
 	for {
-		kind, n, err := frontend.ReadFrame(c.conn)
+		kind, n, err := frontend.ReadFrameHeader(c.conn)
 		switch {
 		case err != nil:
 			return
@@ -161,36 +161,36 @@ func (c *Call) readFrames() {
 // inputBuffer returns n bytes of space, from the previous input if possible.
 func (c *Call) inputBuffer(n int) []byte {
 	select {
-	case p := <-c.freeInput:
+	case p := <-c.reusableInputBuf:
 		return slices.Grow(p[:0], n)[:n]
 	default:
 		return make([]byte, n)
 	}
 }
 
-// recordWriteFailure records that the client cannot write the output, and cancels the context that Begin
+// recordWriteFailure records that the client cannot write the output, and cancels the context that BeginSession
 // returned.
 func (c *Call) recordWriteFailure(no syscall.Errno) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cancel != nil && c.writeErr == nil {
-		c.writeErr = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
-		c.cancel(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
+	if c.cancelSession != nil && c.clientWriteErr == nil {
+		c.clientWriteErr = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
+		c.cancelSession(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
 	}
 }
 
-// Begun reports whether Begin has succeeded.
+// Begun reports whether BeginSession has succeeded.
 func (c *Call) Begun() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.begun
 }
 
-// Begin waits until the client is ready, announces the start of the session, and returns the session's ID and
-// context. "input" says whether the command reads standard input. If Begin fails, the command must not start
+// BeginSession waits until the client is ready, announces the start of the session, and returns the session's ID and
+// context. "input" says whether the command reads standard input. If BeginSession fails, the command must not start
 // anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutput as
 // its cause.
-func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error) {
+func (c *Call) BeginSession(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error) {
 	select {
 	case <-c.clientReady:
 	case <-c.clientGone:
@@ -208,10 +208,10 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCt
 	defer c.mu.Unlock()
 
 	if c.begun {
-		return c.Session, ctx, nil
+		return c.SessionID, ctx, nil
 	}
 
-	sessionCtx, c.cancel = context.WithCancelCause(ctx)
+	sessionCtx, c.cancelSession = context.WithCancelCause(ctx)
 	c.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	if _, err := c.conn.Write(answer); err != nil {
 		return "", nil, err
@@ -220,15 +220,15 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCt
 	c.conn.SetWriteDeadline(time.Time{})
 	c.begun = true
 	if len(c.earlyOutput) > 0 {
-		_, err = c.pipe.Write(c.earlyOutput)
+		_, err = c.outputPipe.Write(c.earlyOutput)
 	}
 
-	return c.Session, sessionCtx, err
+	return c.SessionID, sessionCtx, err
 }
 
-// EnableStreaming enables streaming of long output: Begin is called automatically once more than maxEarlyOutput bytes are
-// buffered. By default, exceeding that limit before Begin is a write error.
-func (c *Call) EnableStreaming() {
+// EnableAutoBegin enables streaming of long output: Begin is called automatically once more than maxEarlyOutput bytes are
+// buffered. By default, exceeding that limit before BeginSession is a write error.
+func (c *Call) EnableAutoBegin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.autoBegin = true
@@ -241,18 +241,18 @@ func (c *Call) Stderr() io.Writer { return c.Writer(frontend.Stderr) }
 // then left to fleet-host, which can show messages to the person while it connects.
 var errNotConnected = errors.New("there is no connection")
 
-// Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
-// "route" returns (see mux.KeyOf).
+// Do is the in-process equivalent of mux.Client.Do. h.Key must be the digest of the SSH configuration that
+// "route" returns (see mux.RouteKeyOf).
 func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Conn, *mux.Answer, error) {
 	if h.Op == mux.OpState {
-		return nil, &mux.Answer{State: c.server.connState(h)}, nil
+		return nil, &mux.Answer{ConnState: c.server.connState(h)}, nil
 	}
 	if h.Op != mux.OpStream && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
 
-	a := &requester{server: c.server, call: c, routeFunc: route, hello: h}
-	far, m, leave, err := a.reachAgent(ctx)
+	a := &requester{server: c.server, inProcessCall: c, routeFunc: route, hello: h}
+	far, m, leave, err := a.openTokenAndStream(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -265,16 +265,16 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.RouteFunc) (net.Co
 	return &inProcessStream{far, sync.OnceFunc(leave)}, m, nil
 }
 
-// IsConnected reports whether this process has an SSH connection to the given ssh_config host alias. This lets
+// HasConnToAlias reports whether this process has an SSH connection to the given ssh_config host alias. This lets
 // the caller decline a command early, without resolving the alias.
-func (c *Call) IsConnected(alias string) bool {
+func (c *Call) HasConnToAlias(alias string) bool {
 	c.server.mu.Lock()
 	conns := c.server.sortedConns()
 	c.server.mu.Unlock()
 	return slices.ContainsFunc(conns, func(w *sharedConn) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return w.liveConn() != nil && w.route != nil && w.route.Target.Alias == alias
+		return w.liveConn() != nil && w.sshRoute != nil && w.sshRoute.Target.Alias == alias
 	})
 }
 
@@ -292,47 +292,47 @@ func (o *inProcessStream) Close() error {
 	return o.Conn.Close()
 }
 
-// ReportGap tells the client that the next n bytes of the session's output are missing, because the
+// ReportOutputGap tells the client that the next n bytes of the session's output are missing, because the
 // machine has deleted them.
-func (c *Call) ReportGap(n int64) {
+func (c *Call) ReportOutputGap(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flush()
-	c.pipe.Write(frontend.AppendFrame(nil, frontend.Gap, n))
+	c.outputPipe.Write(frontend.AppendFrameHeader(nil, frontend.Gap, n))
 }
 
 // Writer returns a writer for one of the client's streams: frontend.Stdout, frontend.Stderr or frontend.Notice. Before
-// Begin, up to maxEarlyOutput bytes are buffered. If Begin is never called, this buffer is discarded, because
-// fleet-host reruns the command. After Begin, notices are written at once, and other output is buffered until
+// Begin, up to maxEarlyOutput bytes are buffered. If BeginSession is never called, this buffer is discarded, because
+// fleet-host reruns the command. After BeginSession, notices are written at once, and other output is buffered until
 // Flush is called or maxBufferedOutput is reached.
-func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
+func (c *Call) Writer(kind byte) io.Writer { return frameWriter{c, kind} }
 
-// SetMachine tells the client which machine the command has resolved. Call it before Begin.
-func (c *Call) SetMachine(id string) error {
+// SendMachineID tells the client which machine the command has resolved. Call it before BeginSession.
+func (c *Call) SendMachineID(id string) error {
 	_, err := io.WriteString(c.Writer(frontend.Machine), id)
 	return err
 }
 
-// NoticeIfInputWriter returns a writer for quick.NoticeIfInputWriter.
+// NoticeIfInputWriter returns a writer for frames of the kind frontend.NoticeIfInput.
 func (c *Call) NoticeIfInputWriter() io.Writer { return c.Writer(frontend.NoticeIfInput) }
 
-type writer struct {
-	call *Call
-	kind byte
+type frameWriter struct {
+	call      *Call
+	frameKind byte
 }
 
 // TerminalWidth returns the width of the client's terminal (see command.TerminalWidth).
-func (w writer) TerminalWidth() int {
-	if w.kind != frontend.Stdout {
+func (w frameWriter) TerminalWidth() int {
+	if w.frameKind != frontend.Stdout {
 		return 0
 	}
-	return w.call.Request.Width
+	return w.call.Request.TerminalWidth
 }
 
-// errNotBegun means that Begin has not succeeded, so the client must run the command itself.
+// errNotBegun means that BeginSession has not succeeded, so the client must run the command itself.
 var errNotBegun = errors.New("the command has not started")
 
-func (w writer) Write(p []byte) (int, error) {
+func (w frameWriter) Write(p []byte) (int, error) {
 	c := w.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -342,7 +342,7 @@ func (w writer) Write(p []byte) (int, error) {
 			return 0, errNotBegun
 		}
 		c.mu.Unlock()
-		_, _, err := c.Begin(c.ctx, false)
+		_, _, err := c.BeginSession(c.ctx, false)
 		c.mu.Lock()
 		if err != nil {
 			return 0, err
@@ -350,28 +350,28 @@ func (w writer) Write(p []byte) (int, error) {
 	}
 
 	if !c.begun {
-		c.earlyOutput = append(frontend.AppendFrame(c.earlyOutput, w.kind, int64(len(p))), p...)
+		c.earlyOutput = append(frontend.AppendFrameHeader(c.earlyOutput, w.frameKind, int64(len(p))), p...)
 		return len(p), nil
 	}
 
-	return len(p), c.bufferOutput(w.kind, p)
+	return len(p), c.bufferOutput(w.frameKind, p)
 }
 
 // bufferOutput adds p to the collected output. The caller holds c.mu.
 func (c *Call) bufferOutput(kind byte, p []byte) error {
-	if c.writeErr != nil && kind != frontend.Notice { // notices still go through, since one may report this very error
-		return c.writeErr
+	if c.clientWriteErr != nil && kind != frontend.Notice { // notices still go through, since one may report this very error
+		return c.clientWriteErr
 	}
 
 	for len(p) > 0 {
-		if c.frameKind != kind || len(c.frame) == frameHeadroom+maxBufferedOutput {
+		if c.frameKind != kind || len(c.outputFrame) == frameHeadroom+maxBufferedOutput {
 			if err := c.flush(); err != nil {
 				return err
 			}
 			c.frameKind = kind
 		}
-		n := min(len(p), frameHeadroom+maxBufferedOutput-len(c.frame))
-		c.frame = append(c.frame, p[:n]...)
+		n := min(len(p), frameHeadroom+maxBufferedOutput-len(c.outputFrame))
+		c.outputFrame = append(c.outputFrame, p[:n]...)
 		p = p[n:]
 	}
 
@@ -391,16 +391,16 @@ func (c *Call) Flush() error {
 
 // flush is like Flush. The caller holds c.mu.
 func (c *Call) flush() error {
-	n := len(c.frame) - frameHeadroom
+	n := len(c.outputFrame) - frameHeadroom
 	if n == 0 {
 		return nil
 	}
 
-	c.frame[0] = c.frameKind
-	binary.BigEndian.PutUint64(c.frame[1:], uint64(n))
-	_, err := c.pipe.Write(c.frame)
+	c.outputFrame[0] = c.frameKind
+	binary.BigEndian.PutUint64(c.outputFrame[1:], uint64(n))
+	_, err := c.outputPipe.Write(c.outputFrame)
 
-	c.frame = c.frame[:frameHeadroom]
+	c.outputFrame = c.outputFrame[:frameHeadroom]
 	if err != nil {
 		return net.ErrClosed // not EPIPE, because EPIPE means that the client cannot write its output
 	}
@@ -426,7 +426,7 @@ func (i *inputReader) Read(p []byte) (int, error) {
 		}
 
 		select {
-		case c.freeInput <- i.buf:
+		case c.reusableInputBuf <- i.buf:
 			i.buf = nil
 		default:
 		}

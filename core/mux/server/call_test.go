@@ -32,13 +32,13 @@ type caller struct {
 // call sends a command to a server that runs it with run().
 func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 	t.Helper()
-	return callServer(t, Config{Run: run})
+	return callServer(t, Config{RunCommand: run})
 }
 
 // connect starts a server and connects to it.
 func connect(t *testing.T, conf Config) net.Conn {
 	t.Helper()
-	conf.Build = mux.Build{Version: "1", Program: 7}
+	conf.Build = mux.Build{Version: "1", ProgramModTime: 7}
 	l, err := net.Listen("unix", filepath.Join(port.SocketDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +74,7 @@ func callServer(t *testing.T, conf Config) *caller {
 	defer w.Close()
 
 	c := &caller{conn.(*net.UnixConn), t, r}
-	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpRun, Build: mux.Build{Program: 7}}); err != nil {
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpRun, Build: mux.Build{ProgramModTime: 7}}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -98,7 +98,7 @@ func callServer(t *testing.T, conf Config) *caller {
 
 func (c *caller) send(kind byte, n int64, text string) {
 	c.t.Helper()
-	if _, err := c.Write(append(frontend.AppendFrame(nil, kind, n), text...)); err != nil {
+	if _, err := c.Write(append(frontend.AppendFrameHeader(nil, kind, n), text...)); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -124,7 +124,7 @@ func (c *caller) gets(kind byte, want string) {
 
 func (c *caller) number(kind byte, want int64) {
 	c.t.Helper()
-	if k, n, err := frontend.ReadFrame(c.pipe); err != nil || k != kind || n != want {
+	if k, n, err := frontend.ReadFrameHeader(c.pipe); err != nil || k != kind || n != want {
 		c.t.Fatalf("%q %d %v, want %q %d", k, n, err, kind, want)
 	}
 }
@@ -132,7 +132,7 @@ func (c *caller) number(kind byte, want int64) {
 func TestCallWritesOutputInOrder(t *testing.T) {
 	large := strings.Repeat("x", maxBufferedOutput+1)
 	c := call(t, func(ctx context.Context, c *Call) int {
-		if c.Getenv("HOME") != "/home/x" || c.Dir != "/dir" || len(c.Args) != 2 {
+		if c.Getenv("HOME") != "/home/x" || c.WorkDir != "/dir" || len(c.Args) != 2 {
 			t.Errorf("request: got %+v, want the client's HOME, directory and two arguments", c.Request)
 		}
 
@@ -141,7 +141,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 			t.Error("much output was accepted before Begin")
 		}
 
-		if session, _, err := c.Begin(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
+		if session, _, err := c.BeginSession(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
 			t.Errorf("Begin: got session %q, error %v; want the client's session ID and a begun call", session, err)
 		}
 
@@ -149,7 +149,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		io.WriteString(out, "one ")
 		io.WriteString(out, "two")
 		io.WriteString(c.Stderr(), "three")
-		c.ReportGap(258)
+		c.ReportOutputGap(258)
 		io.WriteString(out, large)
 		return 300
 	})
@@ -178,7 +178,7 @@ func TestCallWithoutBeginSendsNothing(t *testing.T) {
 func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 	large := strings.Repeat("x", maxEarlyOutput)
 	c := call(t, func(ctx context.Context, c *Call) int {
-		c.EnableStreaming()
+		c.EnableAutoBegin()
 		out := c.Writer(frontend.Stdout)
 		io.WriteString(out, "first")
 		if command.TerminalWidth(out) != 80 || c.Begun() {
@@ -188,7 +188,7 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 		if _, err := io.WriteString(out, large); err != nil || !c.Begun() {
 			t.Errorf("large write: got %v, want no error and a begun call", err)
 		}
-		if _, _, err := c.Begin(ctx, false); err != nil {
+		if _, _, err := c.BeginSession(ctx, false); err != nil {
 			t.Error(err)
 		}
 
@@ -204,7 +204,7 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 
 func TestPanicEndsOnlyItsCommand(t *testing.T) {
 	c := call(t, func(ctx context.Context, c *Call) int {
-		if _, _, err := c.Begin(ctx, false); err != nil {
+		if _, _, err := c.BeginSession(ctx, false); err != nil {
 			t.Error(err)
 		}
 		panic("a fault in a command")
@@ -222,7 +222,7 @@ func TestPanicIsLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	c := callServer(t, Config{PanicLog: log, Run: func(context.Context, *Call) int { panic("a fault in a command") }})
+	c := callServer(t, Config{PanicLog: log, RunCommand: func(context.Context, *Call) int { panic("a fault in a command") }})
 	io.ReadAll(c.pipe) // the server closes the pipe after it has logged the panic
 	report, err := os.ReadFile(log.Name())
 	if err != nil || !bytes.Contains(report, []byte("a fault in a command")) || !bytes.Contains(report, []byte("call_test.go")) {
@@ -245,7 +245,7 @@ func TestCopyOfOlderClientIsDeclined(t *testing.T) {
 func TestBeginFailsAfterClientDisconnects(t *testing.T) {
 	begun := make(chan error, 1)
 	c := call(t, func(ctx context.Context, c *Call) int {
-		_, _, err := c.Begin(ctx, false)
+		_, _, err := c.BeginSession(ctx, false)
 		begun <- err
 		return 0
 	})
@@ -257,7 +257,7 @@ func TestBeginFailsAfterClientDisconnects(t *testing.T) {
 
 func TestFailedWriteOfClientEndsContext(t *testing.T) {
 	c := call(t, func(ctx context.Context, c *Call) int {
-		_, sessionCtx, err := c.Begin(ctx, false)
+		_, sessionCtx, err := c.BeginSession(ctx, false)
 		if err != nil {
 			t.Error(err)
 			return 1
@@ -290,7 +290,7 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 			t.Error("input was read before Begin")
 		}
 
-		if _, _, err := c.Begin(ctx, true); err != nil {
+		if _, _, err := c.BeginSession(ctx, true); err != nil {
 			t.Error(err)
 		}
 		if b, err := io.ReadAll(in); err != nil || string(b) != "one two" {
@@ -317,7 +317,7 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 func TestSignalsReachCommand(t *testing.T) {
 	got, begun := make(chan os.Signal, 4), make(chan struct{})
 	c := call(t, func(ctx context.Context, c *Call) int {
-		if _, _, err := c.Begin(ctx, false); err != nil {
+		if _, _, err := c.BeginSession(ctx, false); err != nil {
 			t.Error(err)
 		}
 

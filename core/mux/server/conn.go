@@ -27,48 +27,48 @@ const dialTimeout = 3 * time.Minute
 // sharedConn is the SSH connection that all clients with the same SSH configuration share. If the connection
 // is lost, the next client reconnects.
 type sharedConn struct {
-	server *Server
-	key    string
-	host   string // the SSH destination as the person typed it
+	server   *Server
+	routeKey string
+	host     string // the SSH destination as the person typed it
 
 	mu              sync.Mutex
-	route           *sshconfig.Chain // nil until a client has sent it, and for a relay
+	sshRoute        *sshconfig.Chain // nil until a client has sent it, and for a relay
 	conn            *ssh.Conn
-	dead            <-chan struct{}
-	pinSnapshot     string // the snapshot of the host key pins that Config.CheckPins last returned
+	connDone        <-chan struct{}
+	pinSnapshot     string // the snapshot of the host key pins that Config.CheckHostKeyPins last returned
 	dialing         *dialAttempt
-	awaitedData     <-chan struct{} // the channel on which watchForSilence waits for incoming data
-	output          *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial
+	watchedNextData <-chan struct{} // the channel on which watchForSilence waits for incoming data
+	helperOutput    *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial
 	downErr         error           // why the connection is down, for mux.OpStatus
 	stateChangedAt  time.Time       // when the connection entered its current state
 	usedAt          time.Time
-	clients         int
+	clientCount     int
 	backgroundTasks int // the number of background tasks that use the connection
-	agents          map[agentKey]*agent
+	agentdStates    map[agentdKey]*agentdState
 
 	traffic     trafficTracker
 	abandonedAt time.Time // see wire.ConnState
 }
 
-// agentKey distinguishes the agents that are reachable over the same SSH connection.
-type agentKey struct{ plane, machine, dataDir, runtimeDir string }
+// agentdKey distinguishes the agents that are reachable over the same SSH connection.
+type agentdKey struct{ plane, machine, dataDir, runtimeDir string }
 
 // dialAttempt is a dial in progress. Several clients can wait for the same attempt.
 type dialAttempt struct {
-	done       chan struct{}
-	conn       *ssh.Conn
-	err        error
-	waiters    int
-	cancel     context.CancelFunc
-	dropReason string // why drop() canceled the dial; empty if it did not
-	output     *dialOutput
+	done         chan struct{}
+	conn         *ssh.Conn
+	err          error
+	waiters      int
+	cancel       context.CancelFunc
+	dropReason   string // why closeWithReason() canceled the dial; empty if it did not
+	helperOutput *dialOutput
 }
 
 func connKey(h mux.Hello) string {
 	if h.Sudo { // the user's own agent on that host needs another connection
-		return h.Key + " sudo"
+		return h.RouteKey + " sudo"
 	}
-	return h.Key
+	return h.RouteKey
 }
 
 // acquireConn returns the shared connection for the route in h, creating it if necessary, and registers
@@ -85,20 +85,20 @@ func (s *Server) acquireConn(h mux.Hello) (*sharedConn, error) {
 				WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
-		w = &sharedConn{server: s, key: key, host: h.Host, stateChangedAt: now, usedAt: now, agents: map[agentKey]*agent{}}
+		w = &sharedConn{server: s, routeKey: key, host: h.Host, stateChangedAt: now, usedAt: now, agentdStates: map[agentdKey]*agentdState{}}
 		s.conns[key] = w
 	}
 
 	w.mu.Lock()
-	w.clients++
+	w.clientCount++
 	w.usedAt = time.Now()
 	w.mu.Unlock()
 	return w, nil
 }
 
-// connLimit returns how many SSH connections the server keeps. It leaves most file descriptors to the clients, and to
+// connLimitFromRlimit returns how many SSH connections the server keeps. It leaves most file descriptors to the clients, and to
 // the connections that are being opened or closed.
-func connLimit() int {
+func connLimitFromRlimit() int {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return minConnLimit
@@ -113,7 +113,7 @@ func (s *Server) evictIdleConn() bool {
 	var since time.Time
 	for _, w := range s.conns {
 		w.mu.Lock()
-		if w.clients == 0 && w.backgroundTasks == 0 && (oldest == nil || w.usedAt.Before(since)) {
+		if w.clientCount == 0 && w.backgroundTasks == 0 && (oldest == nil || w.usedAt.Before(since)) {
 			oldest, since = w, w.usedAt
 		}
 		w.mu.Unlock()
@@ -123,8 +123,8 @@ func (s *Server) evictIdleConn() bool {
 		return false
 	}
 
-	delete(s.conns, oldest.key)
-	oldest.drop("")
+	delete(s.conns, oldest.routeKey)
+	oldest.closeWithReason("")
 	return true
 }
 
@@ -132,7 +132,7 @@ func (s *Server) evictIdleConn() bool {
 func (w *sharedConn) release() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.clients--
+	w.clientCount--
 	w.usedAt = time.Now()
 }
 
@@ -142,7 +142,7 @@ func (w *sharedConn) liveConn() *ssh.Conn {
 		return nil
 	}
 	select {
-	case <-w.dead:
+	case <-w.connDone:
 		return nil
 	default:
 		return w.conn
@@ -153,7 +153,7 @@ func (w *sharedConn) liveConn() *ssh.Conn {
 func (s *Server) ensureConnected(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn, error) {
 	w.mu.Lock()
 	if conn := w.liveConn(); conn != nil {
-		if mark, ok := s.checkPins(conn, w.route, w.pinSnapshot); ok {
+		if mark, ok := s.checkHostKeyPins(conn, w.sshRoute, w.pinSnapshot); ok {
 			w.pinSnapshot = mark
 			s.watchForSilence(w, conn, a)
 			w.mu.Unlock()
@@ -163,12 +163,12 @@ func (s *Server) ensureConnected(ctx context.Context, w *sharedConn, a *requeste
 	}
 
 	w.closeInBackground()
-	if a.call != nil && !a.call.Begun() {
+	if a.inProcessCall != nil && !a.inProcessCall.Begun() {
 		w.mu.Unlock()
 		return nil, errNotConnected
 	}
 
-	if w.route == nil && a.hello.Relay == nil {
+	if w.sshRoute == nil && a.hello.RelayPass == nil {
 		w.mu.Unlock()
 		route, err := a.requestRoute()
 		if err != nil {
@@ -176,8 +176,8 @@ func (s *Server) ensureConnected(ctx context.Context, w *sharedConn, a *requeste
 		}
 
 		w.mu.Lock()
-		if w.route == nil {
-			w.route = route
+		if w.sshRoute == nil {
+			w.sshRoute = route
 		}
 
 		if conn := w.liveConn(); conn != nil { // another client has dialed meanwhile
@@ -216,11 +216,11 @@ func (w *sharedConn) stopWaiting(t *dialAttempt) {
 	}
 }
 
-func (s *Server) checkPins(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
-	if s.CheckPins == nil || route == nil {
+func (s *Server) checkHostKeyPins(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
+	if s.CheckHostKeyPins == nil || route == nil {
 		return "", true
 	}
-	return s.CheckPins(conn, route, seen)
+	return s.CheckHostKeyPins(conn, route, seen)
 }
 
 type requesterKey struct{}
@@ -231,15 +231,15 @@ func CommandIDOf(ctx context.Context) string {
 	switch {
 	case !ok:
 		return ""
-	case a.call != nil:
-		return a.call.id
+	case a.inProcessCall != nil:
+		return a.inProcessCall.commandID
 	}
-	return a.hello.Command
+	return a.hello.CommandID
 }
 
 // AskFuncOf returns the way to ask the user for whom Config.Dial was called with ctx, or nil.
 func AskFuncOf(ctx context.Context) askpass.AskFunc {
-	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.Questions != "" {
+	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.QuestionsSocket != "" {
 		return a.askUser
 	}
 	return nil
@@ -256,23 +256,23 @@ func BannersOf(ctx context.Context) sshconfig.BannerPolicy {
 // startDial starts connecting in the background. The caller holds w.mu.
 func (s *Server) startDial(w *sharedConn, a *requester) *dialAttempt {
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requesterKey{}, a), dialTimeout)
-	t := &dialAttempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
-	if w.output != nil {
-		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended
-		w.output = nil
+	t := &dialAttempt{done: make(chan struct{}), cancel: cancel, helperOutput: newDialOutput()}
+	if w.helperOutput != nil {
+		t.helperOutput.Write(w.helperOutput.outputSinceConnected()) // this output may explain why the last connection ended
+		w.helperOutput = nil
 	}
 
 	w.dialing, w.stateChangedAt = t, time.Now()
-	route := w.route
+	route := w.sshRoute
 	s.wg.Go(func() { // this goroutine ends with the dial, which is canceled when no client waits for it any more
 		defer close(t.done)
-		conn, err := s.connect(ctx, route, a, t.output)
+		conn, err := s.connect(ctx, route, a, t.helperOutput)
 		mark := ""
 		if err == nil {
 			// Check the pinned host key again: an SSH login can take minutes, and the pin may have been
 			// removed.
 			var ok bool
-			if mark, ok = s.checkPins(conn, route, ""); !ok {
+			if mark, ok = s.checkHostKeyPins(conn, route, ""); !ok {
 				err = fault.New(fault.HostKey, "host_key_changed", "the pinned host key of %s changed during the login", w.host)
 				s.wg.Go(func() { conn.Close() })
 			}
@@ -309,13 +309,13 @@ func (s *Server) startDial(w *sharedConn, a *requester) *dialAttempt {
 			return
 		}
 
-		t.output.markDialed()
+		t.helperOutput.markConnected()
 		if w.liveConn() != nil { // the old connection is still silent (see watchForSilence)
 			w.abandonedAt = time.Now()
 		}
 
 		w.closeInBackground()
-		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
+		t.conn, w.conn, w.connDone, w.helperOutput = conn, conn, conn.Done(), t.helperOutput
 		w.pinSnapshot = mark
 	})
 
@@ -323,7 +323,7 @@ func (s *Server) startDial(w *sharedConn, a *requester) *dialAttempt {
 }
 
 func (s *Server) connect(ctx context.Context, route *sshconfig.Chain, a *requester, output io.Writer) (*ssh.Conn, error) {
-	if pass := a.hello.Relay; pass != nil {
+	if pass := a.hello.RelayPass; pass != nil {
 		return s.OpenRelay(ctx, pass)
 	}
 	return s.Dial(ctx, route, a.sendNote, output)
@@ -332,31 +332,31 @@ func (s *Server) connect(ctx context.Context, route *sshconfig.Chain, a *request
 // closeInBackground closes the SSH connection and the agents' spare streams in the background. The connection is closed
 // first, because closing a stream on a dead connection can be slow. The caller holds w.mu.
 func (w *sharedConn) closeInBackground() {
-	conn, agents := w.conn, w.agents
+	conn, agents := w.conn, w.agentdStates
 	if conn == nil && len(agents) == 0 {
 		return
 	}
 
 	if conn != nil {
-		w.abandonedAt = cmp.Or(conn.TimedOutAt(), w.abandonedAt)
+		w.abandonedAt = cmp.Or(conn.KeepaliveTimedOutAt(), w.abandonedAt)
 		w.conn = nil
-		w.dead = nil
+		w.connDone = nil
 		w.stateChangedAt = time.Now()
 	}
 
-	w.agents = map[agentKey]*agent{}
+	w.agentdStates = map[agentdKey]*agentdState{}
 	w.server.wg.Go(func() {
 		if conn != nil {
 			conn.Close() // waits for helper programs, such as a ProxyCommand, to exit
 		}
 		for _, g := range agents {
-			g.close()
+			g.closeSpares()
 		}
 	})
 }
 
-// drop closes the connection. If "why" is not empty, mux.OpStatus shows it as the reason.
-func (w *sharedConn) drop(why string) {
+// closeWithReason closes the connection. If "why" is not empty, mux.OpStatus shows it as the reason.
+func (w *sharedConn) closeWithReason(why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.dialing != nil {
@@ -370,17 +370,17 @@ func (w *sharedConn) drop(why string) {
 	}
 }
 
-// agentFor returns the state for the agent that h addresses, creating it on first use.
-func (s *Server) agentFor(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
-	k := agentKey{h.Plane, h.Machine, h.DataDir, h.Runtime}
+// agentdStateFor returns the state for the agent that h addresses, creating it on first use.
+func (s *Server) agentdStateFor(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agentdState {
+	k := agentdKey{h.PlaneURL, h.MachineID, h.DataDir, h.RuntimeDir}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	g := w.agents[k]
+	g := w.agentdStates[k]
 	if g == nil || g.conn != conn {
-		g = &agent{server: s, conn: conn, machine: h.Machine, sharedConn: w, hello: h,
-			socket: ssh.NewAgentSocket(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
-		g.socket.Person = h.Person
-		w.agents[k] = g
+		g = &agentdState{server: s, conn: conn, machineID: h.MachineID, sharedConn: w, firstHello: h,
+			socket: ssh.NewAgentdDialer(conn, agentpath.Dirs{Data: h.DataDir, Runtime: h.RuntimeDir}, h.MachineID, note)}
+		g.socket.ClaimedPerson = h.ClaimedPerson
+		w.agentdStates[k] = g
 	}
 	return g
 }
@@ -394,12 +394,12 @@ func (s *Server) closePlaneConns(plane string) {
 	for _, w := range conns {
 		w.mu.Lock()
 		used := false
-		for k := range w.agents {
+		for k := range w.agentdStates {
 			used = used || k.plane == plane
 		}
 		w.mu.Unlock()
 		if used {
-			w.drop("the login session at the plane ended")
+			w.closeWithReason("the login session at the plane ended")
 		}
 	}
 }
@@ -411,7 +411,7 @@ func (s *Server) sortedConns() []*sharedConn {
 		out = append(out, w)
 	}
 	slices.SortFunc(out, func(a, b *sharedConn) int {
-		return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.key, b.key))
+		return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.routeKey, b.routeKey))
 	})
 	return out
 }
@@ -421,7 +421,7 @@ func (s *Server) status() *wire.Mux {
 	s.mu.Lock()
 	conns := s.sortedConns()
 	s.mu.Unlock()
-	m := s.Config.Status
+	m := s.Config.BaseStatus
 	m.Schema = wire.SchemaMux
 	m.Running = true
 	m.Connections = []wire.MuxConnection{}
@@ -435,9 +435,9 @@ func (w *sharedConn) status() wire.MuxConnection {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.stateChangedAt.UTC()}, Clients: w.clients, Machines: []string{}}
-	if w.route != nil {
-		c.Destination = w.route.Target.String()
+	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.stateChangedAt.UTC()}, Clients: w.clientCount, Machines: []string{}}
+	if w.sshRoute != nil {
+		c.Destination = w.sshRoute.Target.String()
 	}
 
 	switch {
@@ -449,11 +449,11 @@ func (w *sharedConn) status() wire.MuxConnection {
 		c.Error = fault.Of(w.downErr).Msg
 	}
 
-	for k, g := range w.agents {
+	for k, g := range w.agentdStates {
 		c.Machines = append(c.Machines, k.machine)
 		g.mu.Lock()
-		if g.update != nil {
-			c.Updates = append(c.Updates, *g.update)
+		if g.autoUpdateStatus != nil {
+			c.Updates = append(c.Updates, *g.autoUpdateStatus)
 		}
 		g.mu.Unlock()
 	}

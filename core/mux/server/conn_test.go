@@ -69,12 +69,12 @@ func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s
 func ask(t *testing.T, c net.Conn, needed bool) {
 	t.Helper()
 	route := &sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}}
-	key, err := mux.KeyOf(route)
+	key, err := mux.RouteKeyOf(route)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key, WantsHelperOutput: true}); err != nil {
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", RouteKey: key, WantsHelperOutput: true}); err != nil {
 		t.Fatal(err)
 	}
 	if !needed {
@@ -94,11 +94,11 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 // askDeaf sends the same request as ask, but for a client that does not want Answer.HelperOutput.
 func askDeaf(t *testing.T, c net.Conn) {
 	t.Helper()
-	key, err := mux.KeyOf(&sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}})
+	key, err := mux.RouteKeyOf(&sshconfig.Chain{Target: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key}); err != nil {
+	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", RouteKey: key}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -158,7 +158,7 @@ func TestDroppedDialReturnsReason(t *testing.T) { // R32
 	s.mu.Unlock()
 
 	for _, w := range conns {
-		w.drop("the login session at the plane ended")
+		w.closeWithReason("the login session at the plane ended")
 	}
 
 	if msg := refusal(t, c); !strings.Contains(msg, "the login session at the plane ended") {
@@ -237,7 +237,7 @@ func TestSpeechIsLimited(t *testing.T) {
 	s := newDialOutput()
 	s.Write(bytes.Repeat([]byte("a"), maxDialOutput))
 	_, at, more := s.readFrom(0)
-	s.markDialed()
+	s.markConnected()
 	s.Write([]byte("bc"))
 	<-more
 	if text, _, _ := s.readFrom(at); string(text) != "bc" || len(s.text) != maxDialOutput {
@@ -247,7 +247,7 @@ func TestSpeechIsLimited(t *testing.T) {
 	if text, _, _ := s.readFrom(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
 		t.Errorf("%d bytes", len(text))
 	}
-	if got := s.afterDial(); string(got) != "bc" {
+	if got := s.outputSinceConnected(); string(got) != "bc" {
 		t.Errorf(`afterDial: got %q, want "bc"`, got)
 	}
 }
@@ -278,7 +278,7 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 	}
 
 	var a mux.Answer
-	if err := mux.ReadMessage(c, &a); err != nil || a.Mux == nil {
+	if err := mux.ReadMessage(c, &a); err != nil || a.MuxStatus == nil {
 		t.Errorf("ReadMessage: got %+v, error %v; want Mux set and no error", a, err)
 	}
 }
@@ -288,7 +288,7 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	s.maxConns = 3
 	open := func(key string) *sharedConn {
 		t.Helper()
-		w, err := s.acquireConn(mux.Hello{Key: key})
+		w, err := s.acquireConn(mux.Hello{RouteKey: key})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -305,7 +305,7 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	}
 
 	open("recent")
-	if _, err := s.acquireConn(mux.Hello{Key: "more"}); err == nil {
+	if _, err := s.acquireConn(mux.Hello{RouteKey: "more"}); err == nil {
 		t.Error("the server closed a connection that is in use")
 	}
 }

@@ -12,24 +12,24 @@ const maxDialOutput = 32 << 10
 // dialOutput holds the error output from connection helpers, such as a ProxyCommand. Every client that waits
 // for the connection receives all of this output, even if it started waiting late.
 type dialOutput struct {
-	mu           sync.Mutex
-	text         []byte
-	droppedBytes int64 // number of bytes dropped from the front of "text"
-	dialedOffset int64 // the offset of the first output after a successful dial
-	grew         chan struct{}
+	mu              sync.Mutex
+	text            []byte
+	droppedBytes    int64 // number of bytes dropped from the front of "text"
+	connectedOffset int64 // the offset of the first output after a successful dial
+	grew            chan struct{}
 }
 
-// markDialed records the output offset at which the dial succeeded. Clients stop reading at that point, so
-// later output is kept for afterDial.
-func (s *dialOutput) markDialed() {
+// markConnected records the output offset at which the dial succeeded. Clients stop reading at that point, so
+// later output is kept for outputSinceConnected.
+func (s *dialOutput) markConnected() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dialedOffset = s.droppedBytes + int64(len(s.text))
+	s.connectedOffset = s.droppedBytes + int64(len(s.text))
 }
 
-// afterDial returns the output that was written after markDialed was called. No client has received it.
-func (s *dialOutput) afterDial() []byte {
-	text, _, _ := s.readFrom(s.dialedOffset)
+// outputSinceConnected returns the output that was written after markConnected was called. No client has received it.
+func (s *dialOutput) outputSinceConnected() []byte {
+	text, _, _ := s.readFrom(s.connectedOffset)
 	return text
 }
 

@@ -39,21 +39,21 @@ func (s *Server) maintain(ctx context.Context) {
 		slept := clocks.slept()
 		s.mu.Lock()
 		conns := s.sortedConns()
-		idle := s.IdleTimeout > 0 && s.clients == 0 && time.Since(s.lastUsed) > s.IdleTimeout
+		idle := s.IdleTimeout > 0 && s.clientCount == 0 && time.Since(s.lastUsed) > s.IdleTimeout
 		s.mu.Unlock()
 
-		idle = idle && !slices.ContainsFunc(conns, (*sharedConn).isBusy)
-		if idle && s.retire() {
+		idle = idle && !slices.ContainsFunc(conns, (*sharedConn).hasBackgroundTasks)
+		if idle && s.stopAccepting() {
 			s.stop()
 			return
 		}
 
 		if s.OwnsSocket != nil && !s.OwnsSocket() {
-			s.retire() // no new clients can connect; current clients are served until they disconnect
+			s.stopAccepting() // no new clients can connect; current clients are served until they disconnect
 		}
 
 		for _, w := range conns {
-			s.checkConn(w, slept)
+			s.maintainConn(w, slept)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (s *Server) connectedPlanes() map[string]bool {
 	for _, w := range conns {
 		w.mu.Lock()
 		if w.liveConn() != nil {
-			for key := range w.agents {
+			for key := range w.agentdStates {
 				planes[key.plane] = true
 			}
 		}
@@ -105,14 +105,14 @@ func (s *Server) connectedPlanes() map[string]bool {
 	return planes
 }
 
-func (s *Server) checkConn(w *sharedConn, slept bool) {
+func (s *Server) maintainConn(w *sharedConn, slept bool) {
 	w.mu.Lock()
 	conn := w.liveConn()
-	route := w.route
+	route := w.sshRoute
 	trust := w.pinSnapshot
-	inUse := w.clients != 0 || w.backgroundTasks != 0 || w.dialing != nil
+	inUse := w.clientCount != 0 || w.backgroundTasks != 0 || w.dialing != nil
 	unused := s.IdleTimeout > 0 && !inUse && time.Since(w.usedAt) > s.IdleTimeout
-	for _, g := range w.agents {
+	for _, g := range w.agentdStates {
 		g.refreshSpares()
 	}
 	w.mu.Unlock()
@@ -121,15 +121,15 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		s.mu.Lock()
 		w.mu.Lock()
 		// Check again, because a client may have connected meanwhile, or have evicted the connection.
-		unused = w.clients == 0 && w.backgroundTasks == 0 && s.conns[w.key] == w
+		unused = w.clientCount == 0 && w.backgroundTasks == 0 && s.conns[w.routeKey] == w
 		if unused {
-			delete(s.conns, w.key)
+			delete(s.conns, w.routeKey)
 		}
 		w.mu.Unlock()
 		s.mu.Unlock()
 
 		if unused {
-			w.drop("")
+			w.closeWithReason("")
 		}
 
 		return
@@ -139,9 +139,9 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		return
 	}
 
-	mark, ok := s.checkPins(conn, route, trust)
+	mark, ok := s.checkHostKeyPins(conn, route, trust)
 	if !ok {
-		w.drop("the pinned host key has changed")
+		w.closeWithReason("the pinned host key has changed")
 		return
 	}
 
@@ -152,7 +152,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	w.mu.Unlock()
 
 	if slept {
-		s.wg.Go(func() { conn.CheckAlive(aliveTimeout) }) // CheckAlive closes the connection if it does not answer in time
+		s.wg.Go(func() { conn.PingOrClose(aliveTimeout) }) // PingOrClose closes the connection if it does not answer in time
 	}
 }
 

@@ -41,14 +41,14 @@ func TestOnlyIdleConnectionIsDropped(t *testing.T) {
 		"idle":             {time.Hour, &sharedConn{usedAt: longAgo}},
 		"no limit":         {0, &sharedConn{usedAt: longAgo}},
 		"within the limit": {3 * time.Hour, &sharedConn{usedAt: longAgo}},
-		"client":           {time.Hour, &sharedConn{usedAt: longAgo, clients: 1}},
+		"client":           {time.Hour, &sharedConn{usedAt: longAgo, clientCount: 1}},
 		"background task":  {time.Hour, &sharedConn{usedAt: longAgo, backgroundTasks: 1}},
 		"dialing":          {time.Hour, &sharedConn{usedAt: longAgo, dialing: &dialAttempt{cancel: func() {}}}},
 	} {
-		s := &Server{conns: map[string]*sharedConn{c.conn.key: c.conn}}
+		s := &Server{conns: map[string]*sharedConn{c.conn.routeKey: c.conn}}
 		s.IdleTimeout = c.limit
 		c.conn.server = s
-		s.checkConn(c.conn, false)
+		s.maintainConn(c.conn, false)
 		if dropped := len(s.conns) == 0; dropped != (name == "idle") {
 			t.Errorf("%s: got dropped %t", name, dropped)
 		}
@@ -57,7 +57,7 @@ func TestOnlyIdleConnectionIsDropped(t *testing.T) {
 
 func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
 	synctest.Test(t, func(t *testing.T) {
-		open := &sharedConn{conn: new(ssh.Conn), agents: map[agentKey]*agent{{plane: "p"}: nil}}
+		open := &sharedConn{conn: new(ssh.Conn), agentdStates: map[agentdKey]*agentdState{{plane: "p"}: nil}}
 		s := &Server{conns: map[string]*sharedConn{"web": open}}
 		var refreshes atomic.Int64
 		s.RefreshNames = func(context.Context, string) error {

@@ -53,7 +53,7 @@ func serveAgent(request xssh.NewChannel, machine string) {
 }
 
 // agentAt returns the state for the machine m_1, on a connection that leads to the given machine.
-func agentAt(t *testing.T, machine string) *agent {
+func agentAt(t *testing.T, machine string) *agentdState {
 	key, keyErr := xssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err := errors.Join(keyErr, err); err != nil {
@@ -80,7 +80,7 @@ func agentAt(t *testing.T, machine string) *agent {
 		}
 	}()
 
-	conn, err := ssh.Dial(t.Context(), ssh.Params{
+	conn, err := ssh.Dial(t.Context(), ssh.DialParams{
 		Config: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"},
 		Pins:   hostkey.OpenStore(t.TempDir()),
 		Dial:   func(context.Context, *sshconfig.Config) (net.Conn, error) { return net.Dial("tcp", l.Addr().String()) },
@@ -90,12 +90,12 @@ func agentAt(t *testing.T, machine string) *agent {
 	}
 	t.Cleanup(func() { conn.Close() })
 
-	if err := conn.ConfirmHostKey(t.Context(), hostkey.ByPrompt); err != nil {
+	if err := conn.PinHostKey(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
-	g := &agent{server: new(Server), machine: "m_1", conn: conn, socket: ssh.NewAgentSocket(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
-	t.Cleanup(g.close)
+	g := &agentdState{server: new(Server), machineID: "m_1", conn: conn, socket: ssh.NewAgentdDialer(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
+	t.Cleanup(g.closeSpares)
 	t.Cleanup(g.server.wg.Wait)
 	return g
 }
@@ -114,7 +114,7 @@ func TestMatchIsRepeatedAfterOneMinute(t *testing.T) { // R5
 		g := agentAt(t, machine)
 		for round := range 2 {
 			g.token = secret.FromString("fa_old")
-			g.matchedAt = time.Now().Add(-61 * time.Second)
+			g.verifiedAt = time.Now().Add(-61 * time.Second)
 			if _, _, err := g.clientToken(t.Context(), false); err != nil {
 				t.Fatal(err)
 			}
@@ -127,13 +127,13 @@ func TestMatchIsRepeatedAfterOneMinute(t *testing.T) { // R5
 }
 
 func TestRelayedConnectionTriggersNoUpdate(t *testing.T) { // R50
-	for _, hello := range []mux.Hello{{}, {Relay: new(wire.RelayPass)}} {
+	for _, hello := range []mux.Hello{{}, {RelayPass: new(wire.RelayPass)}} {
 		g, updated := agentAt(t, "m_1"), false
-		g.hello = hello
+		g.firstHello = hello
 		g.server.AutoUpdate = func(context.Context, UpdateTarget) { updated = true }
 		g.startAutoUpdate("1.0.0")
 		g.server.wg.Wait()
-		if relayed := hello.Relay != nil; updated == relayed {
+		if relayed := hello.RelayPass != nil; updated == relayed {
 			t.Errorf("relayed %t: got update %t", relayed, updated)
 		}
 	}

@@ -25,11 +25,11 @@ import (
 
 // requester is one client of the server, together with its request.
 type requester struct {
-	server    *Server
-	conn      net.Conn      // the client's connection, or nil for an in-process request (see Call.Do)
-	call      *Call         // the calling command, for an in-process request
-	routeFunc mux.RouteFunc // returns the route for an in-process request
-	hello     mux.Hello
+	server        *Server
+	conn          net.Conn      // the client's connection, or nil for an in-process request (see Call.Do)
+	inProcessCall *Call         // the calling command, for an in-process request
+	routeFunc     mux.RouteFunc // returns the route for an in-process request
+	hello         mux.Hello
 
 	mu       sync.Mutex // held while writing
 	answered bool       // the final Answer was sent
@@ -58,7 +58,7 @@ func (a *requester) sendNote(format string, args ...any) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.hello.Verbose && !a.answered {
-		a.write(mux.Answer{Note: fmt.Sprintf(format, args...)})
+		a.write(mux.Answer{VerboseNote: fmt.Sprintf(format, args...)})
 	}
 }
 
@@ -71,16 +71,16 @@ func (a *requester) askUser(ctx context.Context, q askpass.Question) (askpass.An
 	if done {
 		return nil, askpass.ErrNoUser
 	}
-	return askpass.AskAt(ctx, a.hello.Questions, q)
+	return askpass.AskOverSocket(ctx, a.hello.QuestionsSocket, q)
 }
 
 // awaitDial waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.
 func (a *requester) awaitDial(ctx context.Context, t *dialAttempt) error {
 	sent := int64(0)
 	for {
-		text, next, more := t.output.readFrom(sent)
+		text, next, more := t.helperOutput.readFrom(sent)
 		sent = next
-		a.sendOutput(text)
+		a.sendHelperOutput(text)
 		if len(text) > 0 {
 			continue
 		}
@@ -90,17 +90,17 @@ func (a *requester) awaitDial(ctx context.Context, t *dialAttempt) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-t.done:
-			text, _, _ := t.output.readFrom(sent)
-			a.sendOutput(text)
+			text, _, _ := t.helperOutput.readFrom(sent)
+			a.sendHelperOutput(text)
 			return t.err
 		}
 	}
 }
 
-// sendOutput forwards a connection helper's output to the client.
-func (a *requester) sendOutput(text []byte) {
+// sendHelperOutput forwards a connection helper's output to the client.
+func (a *requester) sendHelperOutput(text []byte) {
 	if a.conn == nil {
-		a.call.Writer(frontend.Notice).Write(text)
+		a.inProcessCall.Writer(frontend.Notice).Write(text)
 		return
 	}
 	a.mu.Lock()
@@ -131,8 +131,8 @@ func (a *requester) requestRoute() (*sshconfig.Chain, error) {
 		return nil, fmt.Errorf("cannot read the SSH configuration from the client: %w", err)
 	}
 
-	key, err := mux.KeyOf(&c)
-	if err == nil && (c.Target == nil || key != a.hello.Key) {
+	key, err := mux.RouteKeyOf(&c)
+	if err == nil && (c.Target == nil || key != a.hello.RouteKey) {
 		err = fault.Usagef("the SSH configuration does not match the digest in the request")
 	}
 
@@ -167,8 +167,8 @@ func (a *requester) watchDisconnect(ctx context.Context) (_ context.Context, sto
 	}
 }
 
-// openAgent returns the agent that the client asked for, connecting first if necessary.
-func (a *requester) openAgent(ctx context.Context, w *sharedConn) (*agent, error) {
+// connectToAgentd returns the agent that the client asked for, connecting first if necessary.
+func (a *requester) connectToAgentd(ctx context.Context, w *sharedConn) (*agentdState, error) {
 	conn, err := a.server.ensureConnected(ctx, w, a)
 	if err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func (a *requester) openAgent(ctx context.Context, w *sharedConn) (*agent, error
 	if err := a.elevateIfAsked(ctx, conn); err != nil {
 		return nil, err
 	}
-	return a.server.agentFor(w, conn, a.hello, a.sendNote), nil
+	return a.server.agentdStateFor(w, conn, a.hello, a.sendNote), nil
 }
 
 // elevateIfAsked takes the connection through sudo, if the client asks for root's agent.
@@ -184,18 +184,18 @@ func (a *requester) elevateIfAsked(ctx context.Context, conn *ssh.Conn) error {
 	if !a.hello.Sudo {
 		return nil
 	}
-	if a.call != nil && !a.call.Begun() && !conn.UsesSudo() { // only the client itself can ask for a password
+	if a.inProcessCall != nil && !a.inProcessCall.Begun() && !conn.UsesSudo() { // only the client itself can ask for a password
 		return errNotConnected
 	}
-	if err := conn.BecomeRoot(ctx, a.hello.Password); err != nil {
+	if err := conn.BecomeRoot(ctx, a.hello.SudoPassword); err != nil {
 		return err
 	}
-	return conn.StartGateway(ctx, agentpath.Dirs{Data: a.hello.DataDir, Runtime: a.hello.Runtime})
+	return conn.StartSudoGateway(ctx, agentpath.Dirs{Data: a.hello.DataDir, Runtime: a.hello.RuntimeDir})
 }
 
 // serveStream serves OpStream and OpToken.
 func (a *requester) serveStream(ctx context.Context) {
-	far, m, release, err := a.reachAgent(ctx)
+	far, m, release, err := a.openTokenAndStream(ctx)
 	if err != nil {
 		a.sendAnswer(mux.Answer{Error: mux.ErrorToWire(err)})
 		return
@@ -213,27 +213,27 @@ func (a *requester) serveStream(ctx context.Context) {
 	}
 }
 
-// reachAgent returns a token and, for OpStream, a stream to the agent. The caller must call release() when
+// openTokenAndStream returns a token and, for OpStream, a stream to the agent. The caller must call release() when
 // it no longer uses the SSH connection.
-func (a *requester) reachAgent(ctx context.Context) (far net.Conn, m *mux.Answer, release func(), err error) {
+func (a *requester) openTokenAndStream(ctx context.Context) (far net.Conn, m *mux.Answer, release func(), err error) {
 	w, err := a.server.acquireConn(a.hello)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 
-	count, remove := w.traffic.addStream(a.hello.Command)
+	count, remove := w.traffic.addStream(a.hello.CommandID)
 	release = func() {
 		remove()
 		w.release()
 	}
 
 	m = &mux.Answer{}
-	err = a.withAgent(ctx, w, func(g *agent) error {
-		tok, warning, err := g.clientToken(ctx, a.hello.Renew)
-		m.Token, m.Warning = tok.Reveal(), warning
+	err = a.withAgentRetryOnce(ctx, w, func(g *agentdState) error {
+		tok, warning, err := g.clientToken(ctx, a.hello.RenewToken)
+		m.AgentToken, m.Warning = tok.Reveal(), warning
 		if err == nil && a.hello.Op == mux.OpStream {
-			if far, err = g.dial(ctx, a.hello.Fresh); err == nil {
-				far = &watchedStream{Conn: far, agent: g, client: a, countBytes: count}
+			if far, err = g.dial(ctx, a.hello.FreshStream); err == nil {
+				far = &silenceWatchedStream{Conn: far, agent: g, client: a, countBytes: count}
 			}
 		}
 		return err
@@ -246,27 +246,27 @@ func (a *requester) reachAgent(ctx context.Context) (far net.Conn, m *mux.Answer
 	return far, m, release, nil
 }
 
-// withAgent calls do() with the agent. If the SSH connection ends meanwhile, withAgent reconnects and
+// withAgentRetryOnce calls do() with the agent. If the SSH connection ends meanwhile, withAgentRetryOnce reconnects and
 // calls do() once more. do() must therefore not send requests that cannot be repeated.
-func (a *requester) withAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
-	if password := a.hello.Password; password != nil {
+func (a *requester) withAgentRetryOnce(ctx context.Context, w *sharedConn, do func(*agentdState) error) error {
+	if password := a.hello.SudoPassword; password != nil {
 		defer clear(password.Text)
 	}
 
 	for try := 0; ; try++ {
-		g, err := a.openAgent(ctx, w)
+		g, err := a.connectToAgentd(ctx, w)
 		if err != nil {
 			return err
 		}
 		err = do(g)
-		if err == nil || try > 0 || !isClosed(g.conn) {
+		if err == nil || try > 0 || !awaitClosedBriefly(g.conn) {
 			return err
 		}
 	}
 }
 
-// isClosed reports whether a connection has ended.
-func isClosed(c *ssh.Conn) bool {
+// awaitClosedBriefly reports whether a connection has ended.
+func awaitClosedBriefly(c *ssh.Conn) bool {
 	select {
 	case <-c.Done():
 		return true
@@ -279,8 +279,8 @@ func isClosed(c *ssh.Conn) bool {
 // answer, so that request also runs `agentd start`, without stopping the agent first. Unlike "start", it does not
 // start an agent that was stopped deliberately.
 func (a *requester) serveControl(ctx context.Context) {
-	st, err := a.runControl(ctx)
-	a.sendAnswer(mux.Answer{Status: st, Error: mux.ErrorToWire(err)})
+	st, err := a.startOrStopAgent(ctx)
+	a.sendAnswer(mux.Answer{AgentStatus: st, Error: mux.ErrorToWire(err)})
 }
 
 // controlScript starts or stops the agent. It is safe to repeat.
@@ -296,10 +296,10 @@ if [ "$2" = restart ]; then
 fi
 exec "$1/current/agentd" "$2" --data "$1" --json`
 
-func (a *requester) runControl(ctx context.Context) (*wire.AgentStatus, error) {
+func (a *requester) startOrStopAgent(ctx context.Context) (*wire.AgentStatus, error) {
 	h := a.hello
-	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
-		return nil, fault.Usagef("unknown verb %q", h.Verb)
+	if h.ControlVerb != "start" && h.ControlVerb != "stop" && h.ControlVerb != "restart" {
+		return nil, fault.Usagef("unknown verb %q", h.ControlVerb)
 	}
 
 	w, err := a.server.acquireConn(h)
@@ -310,9 +310,9 @@ func (a *requester) runControl(ctx context.Context) (*wire.AgentStatus, error) {
 
 	var conn *ssh.Conn
 	var r *hostshell.Result
-	err = a.withAgent(ctx, w, func(g *agent) (err error) {
+	err = a.withAgentRetryOnce(ctx, w, func(g *agentdState) (err error) {
 		conn = g.conn
-		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb, h.Person}, Body: controlScript})
+		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.ControlVerb, h.ClaimedPerson}, Body: controlScript})
 		return err
 	})
 	if err != nil {
@@ -324,34 +324,34 @@ func (a *requester) runControl(ctx context.Context) (*wire.AgentStatus, error) {
 	case 94:
 		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", command.Quote(h.Host))
 	case 95:
-		return nil, ssh.AgentStoppedError(conn, h.Machine)
+		return nil, ssh.AgentStoppedError(conn, h.MachineID)
 	case 96:
 		return nil, fault.New(fault.NotFound, "not_installed", "the agent's program is missing at %s", h.Host).
-			WithHint("fleet update %s", command.Quote(h.Machine))
+			WithHint("fleet update %s", command.Quote(h.MachineID))
 	default:
-		return nil, remoteError(r)
+		return nil, agentdError(r)
 	}
 
 	var st wire.AgentStatus
 	if err := json.Unmarshal(r.Stdout, &st); err != nil {
-		return nil, fmt.Errorf("cannot read the output of agentd %s: %w", h.Verb, err)
+		return nil, fmt.Errorf("cannot read the output of agentd %s: %w", h.ControlVerb, err)
 	}
 
 	return &st, nil
 }
 
-// remoteError extracts agentd's JSON error from the result, falling back to the raw standard error. The last
+// agentdError extracts agentd's JSON error from the result, falling back to the raw standard error. The last
 // JSON error wins, because controlScript runs agentd a second time if an older version rejects a flag.
-func remoteError(r *hostshell.Result) error {
+func agentdError(r *hostshell.Result) error {
 	err := fault.New(fault.Failure, fault.CodeFailure, "%w", r.Err())
-	for line := range strings.Lines(r.Stderr) {
+	for line := range strings.Lines(r.StderrTail) {
 		var doc wire.CLIError
 		if json.Unmarshal([]byte(line), &doc) == nil && doc.Schema == wire.SchemaError {
 			e := doc.Error
 			if e.Exit < fault.Failure || e.Exit > fault.Refused {
 				e.Exit = fault.Failure // do not accept exit code 0 from the machine, because the error would look like a success
 			}
-			err = &fault.Error{Code: e.Code, Exit: e.Exit, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
+			err = &fault.Error{Code: e.Code, ExitStatus: e.Exit, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
 		}
 	}
 

@@ -3,7 +3,7 @@
 //
 // The package guarantees the following:
 //
-//   - There is one connection for each route (mux.KeyOf, R32). The first command that needs it
+//   - There is one connection for each route (mux.RouteKeyOf, R32). The first command that needs it
 //     dials. Commands that need it meanwhile wait for the same dial and share its result,
 //     even a failure. The dial ends early only when nobody waits for it any more.
 //   - If a connection ends, the next command dials again. One dial therefore reconnects
@@ -63,12 +63,12 @@ type Config struct {
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
 	// OpenRelay connects to a machine that waits at a depot.
 	OpenRelay func(ctx context.Context, pass *wire.RelayPass) (*ssh.Conn, error)
-	// CheckPins reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
+	// CheckHostKeyPins reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
 	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
-	CheckPins func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
-	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
-	Run func(ctx context.Context, c *Call) (exit int)
-	// PanicLog receives a report of each panic in Run. It can be nil.
+	CheckHostKeyPins func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
+	// RunCommand runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
+	RunCommand func(ctx context.Context, c *Call) (exit int)
+	// PanicLog receives a report of each panic in RunCommand. It can be nil.
 	PanicLog io.Writer
 	// AutoUpdate installs automatic updates. It is started in the background once per machine and connection,
 	// after the machine's identity has been verified. It can be nil.
@@ -81,8 +81,8 @@ type Config struct {
 	// OnDialResult is called with the result of every dial. It can be nil.
 	OnDialResult func(h mux.Hello, err error)
 
-	Build  mux.Build
-	Status wire.Mux // the fixed part of the status report, which describes the server itself
+	Build      mux.Build
+	BaseStatus wire.Mux // the fixed part of the status report, which describes the server itself
 	// IdleTimeout is how long an unused connection stays open, and how long an unused server
 	// keeps running. Zero means forever.
 	IdleTimeout time.Duration
@@ -102,7 +102,7 @@ const (
 	acceptRetryDelay = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
-	// The limit for the number of shared SSH connections lies between these two (see connLimit).
+	// The limit for the number of shared SSH connections lies between these two (see connLimitFromRlimit).
 	minConnLimit = 256
 	maxConnLimit = 1024
 	// tickInterval is how often the server checks its connections.
@@ -116,7 +116,7 @@ type Server struct {
 
 	mu            sync.Mutex
 	conns         map[string]*sharedConn
-	clients       int
+	clientCount   int
 	lastUsed      time.Time
 	lastClientAt  time.Time // when a client last arrived
 	retired       bool
@@ -128,7 +128,7 @@ type Server struct {
 
 // New returns a server. Serve starts it.
 func New(c Config) *Server {
-	return &Server{Config: c, maxConns: connLimit(), conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
+	return &Server{Config: c, maxConns: connLimitFromRlimit(), conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
 }
 
 // Serve serves clients until the context ends, the server was idle for too long, or a
@@ -159,7 +159,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			break
 		}
 
-		if u, ok := c.(*net.UnixConn); ok && !socket.IsTrustedPeer(u) {
+		if u, ok := c.(*net.UnixConn); ok && !socket.PeerIsSelfOrRoot(u) {
 			c.Close()
 			continue
 		}
@@ -205,7 +205,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	s.mu.Unlock()
 
 	for _, w := range conns {
-		w.drop("")
+		w.closeWithReason("")
 	}
 
 	s.awaitShutdown()
@@ -244,12 +244,12 @@ func (s *Server) delayAccept(ctx context.Context) bool {
 func (s *Server) addClients(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clients += n
+	s.clientCount += n
 	s.lastUsed = time.Now()
 	if n > 0 {
 		s.lastClientAt = s.lastUsed
 	}
-	if s.retired && s.clients == 0 {
+	if s.retired && s.clientCount == 0 {
 		s.markDrained()
 	}
 }
@@ -268,10 +268,10 @@ func (s *Server) isRetired() bool {
 	return s.retired
 }
 
-// retire removes the socket and stops accepting clients. If Config.RemoveSocket cannot remove the socket, retire
+// stopAccepting removes the socket and stops accepting clients. If Config.RemoveSocket cannot remove the socket, retire
 // returns false and changes nothing. Current clients are served until they disconnect. Connections that have
 // not been accepted yet are dropped, and those clients can safely retry with another server.
-func (s *Server) retire() bool {
+func (s *Server) stopAccepting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -284,7 +284,7 @@ func (s *Server) retire() bool {
 
 	s.retired = true
 	s.closeListener()
-	if s.clients == 0 {
+	if s.clientCount == 0 {
 		s.markDrained()
 	}
 
@@ -305,7 +305,7 @@ func (s *Server) serveClient(ctx context.Context, c net.Conn) {
 	c.SetDeadline(time.Time{})
 	// A client with a newer build replaces this server, except with OpRun. That request is declined instead, and
 	// fleet-host then replaces the server.
-	if h.Op != mux.OpRun && supersedes(h.Build, s.Build) && s.retire() {
+	if h.Op != mux.OpRun && supersedes(h.Build, s.Build) && s.stopAccepting() {
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}
@@ -321,15 +321,15 @@ func (s *Server) serveClient(ctx context.Context, c net.Conn) {
 	case mux.OpRun:
 		s.serveCall(ctx, h, c)
 	case mux.OpStatus:
-		a.sendAnswer(mux.Answer{Mux: s.status()})
+		a.sendAnswer(mux.Answer{MuxStatus: s.status()})
 	case mux.OpState:
-		a.sendAnswer(mux.Answer{State: s.connState(h)})
+		a.sendAnswer(mux.Answer{ConnState: s.connState(h)})
 	case mux.OpForget:
-		s.closePlaneConns(h.Plane)
+		s.closePlaneConns(h.PlaneURL)
 		a.sendAnswer(mux.Answer{})
 	case mux.OpStop:
-		s.retire()
-		a.sendAnswer(mux.Answer{Mux: s.status()})
+		s.stopAccepting()
+		a.sendAnswer(mux.Answer{MuxStatus: s.status()})
 		s.stop()
 	default:
 		a.sendAnswer(mux.Answer{Error: mux.ErrorToWire(fault.Usagef("unknown request %q", h.Op))})

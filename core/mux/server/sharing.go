@@ -17,15 +17,15 @@ const (
 // trafficTracker tracks the commands that have streams on a connection. The zero value is ready, and is safe for concurrent use.
 type trafficTracker struct {
 	mu       sync.Mutex
-	commands map[string]*traffic // by mux.Hello.Command
+	commands map[string]*commandTraffic // by mux.Hello.CommandID
 }
 
-// traffic is one command's use of a connection.
-type traffic struct {
-	streams     int
-	isPaced     bool // the command asks whether to yield
+// commandTraffic is one command's use of a connection.
+type commandTraffic struct {
+	streamCount int
+	asksToYield bool // the command asks whether to yield
 	periodStart time.Time
-	bytes       int // moved since then
+	periodBytes int // moved since then
 	bulkUntil   time.Time
 }
 
@@ -35,16 +35,16 @@ func (s *trafficTracker) addStream(command string) (count func(bytes int), remov
 	defer s.mu.Unlock()
 
 	if s.commands == nil {
-		s.commands = map[string]*traffic{}
+		s.commands = map[string]*commandTraffic{}
 	}
 
 	t := s.commands[command]
 	if t == nil {
-		t = new(traffic)
+		t = new(commandTraffic)
 		s.commands[command] = t
 	}
 
-	t.streams++
+	t.streamCount++
 	count = func(bytes int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -54,19 +54,19 @@ func (s *trafficTracker) addStream(command string) (count func(bytes int), remov
 	return count, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if t.streams--; t.streams == 0 {
+		if t.streamCount--; t.streamCount == 0 {
 			delete(s.commands, command)
 		}
 	}
 }
 
-func (t *traffic) add(bytes int, now time.Time) {
+func (t *commandTraffic) add(bytes int, now time.Time) {
 	if now.Sub(t.periodStart) > bulkPeriod {
-		t.periodStart, t.bytes = now, 0
+		t.periodStart, t.periodBytes = now, 0
 	}
-	if t.bytes += bytes; t.bytes >= bulkBytes {
+	if t.periodBytes += bytes; t.periodBytes >= bulkBytes {
 		t.bulkUntil = now.Add(bulkPeriod)
-		t.periodStart, t.bytes = now, 0
+		t.periodStart, t.periodBytes = now, 0
 	}
 }
 
@@ -79,11 +79,11 @@ func (s *trafficTracker) shouldYield(asker string) bool {
 	var hasOther, hasBulk bool
 	for command, t := range s.commands {
 		if command == asker {
-			t.isPaced = true
+			t.asksToYield = true
 			continue
 		}
 		hasOther = true
-		hasBulk = hasBulk || (!t.isPaced && time.Now().Before(t.bulkUntil))
+		hasBulk = hasBulk || (!t.asksToYield && time.Now().Before(t.bulkUntil))
 	}
 
 	return hasOther && !hasBulk
@@ -100,7 +100,7 @@ func (w countedWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// SetWriteBuffer lets socket.Copy widen the underlying socket's buffer.
+// SetWriteBuffer lets socket.CopyAdaptive widen the underlying socket's buffer.
 func (w countedWriter) SetWriteBuffer(int) error {
 	socket.GrowSendBuffer(w.Writer)
 	return nil

@@ -24,11 +24,11 @@ const (
 // sparePool holds open, unused streams to an agent. With a spare stream, a call needs one
 // round trip instead of two.
 type sparePool struct {
-	mu         sync.Mutex
-	list       []*spareStream
-	opening    int
-	burstExtra int // up to burstSpares
-	closed     bool
+	mu           sync.Mutex
+	streams      []*spareStream
+	openingCount int
+	burstExtra   int // up to burstSpares
+	closed       bool
 }
 
 // spareStream is a stream to an agent that is opened ahead of need. A background read detects whether the agent
@@ -39,7 +39,7 @@ type spareStream struct {
 	firstRead    chan readResult // the result of the first read
 	gotFirstRead bool
 	unread       []byte
-	err          error
+	firstReadErr error
 }
 
 type readResult struct {
@@ -47,7 +47,7 @@ type readResult struct {
 	err error
 }
 
-func newSpare(far net.Conn) *spareStream {
+func newSpareStream(far net.Conn) *spareStream {
 	s := &spareStream{Conn: far, openedAt: time.Now(), firstRead: make(chan readResult, 1)}
 	go func() { // this goroutine ends when the first bytes arrive, or when the stream ends
 		b := make([]byte, 16<<10)
@@ -63,7 +63,7 @@ func (s *spareStream) Read(p []byte) (int, error) {
 		c := <-s.firstRead
 		s.gotFirstRead = true
 		s.unread = c.b
-		s.err = c.err
+		s.firstReadErr = c.err
 	}
 
 	if len(s.unread) > 0 {
@@ -71,8 +71,8 @@ func (s *spareStream) Read(p []byte) (int, error) {
 		s.unread = s.unread[n:]
 		return n, nil
 	}
-	if s.err != nil {
-		return 0, s.err
+	if s.firstReadErr != nil {
+		return 0, s.firstReadErr
 	}
 
 	return s.Conn.Read(p)
@@ -84,19 +84,19 @@ func (s *spareStream) WriteTo(w io.Writer) (int64, error) {
 		c := <-s.firstRead
 		s.gotFirstRead = true
 		s.unread = c.b
-		s.err = c.err
+		s.firstReadErr = c.err
 	}
 
 	n, err := w.Write(s.unread)
 	s.unread = nil
-	if err != nil || s.err != nil {
-		if err == nil && s.err != io.EOF {
-			err = s.err
+	if err != nil || s.firstReadErr != nil {
+		if err == nil && s.firstReadErr != io.EOF {
+			err = s.firstReadErr
 		}
 		return int64(n), err
 	}
 
-	m, err := socket.Copy(w, s.Conn)
+	m, err := socket.CopyAdaptive(w, s.Conn)
 	return int64(n) + m, err
 }
 
@@ -122,45 +122,45 @@ func (p *sparePool) take() net.Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	for len(p.list) > 0 {
-		s := p.list[len(p.list)-1]
-		p.list = p.list[:len(p.list)-1]
+	for len(p.streams) > 0 {
+		s := p.streams[len(p.streams)-1]
+		p.streams = p.streams[:len(p.streams)-1]
 		if s.isUsable() {
 			return s
 		}
 		s.Close()
 	}
 
-	if p.opening > 0 {
+	if p.openingCount > 0 {
 		p.burstExtra = min(p.burstExtra+1, burstSpares)
 	}
 
 	return nil
 }
 
-// reserveMissing returns how many streams to open. The caller must call put() for each of them.
+// reserveMissing returns how many streams to open. The caller must call finishOpen() for each of them.
 func (p *sparePool) reserveMissing() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return 0
 	}
-	n := max(0, maxSpares+p.burstExtra-len(p.list)-p.opening)
-	p.opening += n
+	n := max(0, maxSpares+p.burstExtra-len(p.streams)-p.openingCount)
+	p.openingCount += n
 	return n
 }
 
-// put records the result of opening a spare stream, and keeps the stream if err is nil.
-func (p *sparePool) put(far net.Conn, err error) {
+// finishOpen records the result of opening a spare stream, and keeps the stream if err is nil.
+func (p *sparePool) finishOpen(far net.Conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.opening--
+	p.openingCount--
 	switch {
 	case err != nil:
 	case p.closed:
 		far.Close()
 	default:
-		p.list = append(p.list, newSpare(far))
+		p.streams = append(p.streams, newSpareStream(far))
 	}
 }
 
@@ -168,8 +168,8 @@ func (p *sparePool) closeStale() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	kept := p.list[:0]
-	for _, s := range p.list {
+	kept := p.streams[:0]
+	for _, s := range p.streams {
 		if s.isUsable() {
 			kept = append(kept, s)
 		} else {
@@ -178,15 +178,15 @@ func (p *sparePool) closeStale() {
 		}
 	}
 
-	p.list = kept
+	p.streams = kept
 }
 
 func (p *sparePool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	for _, s := range p.list {
+	for _, s := range p.streams {
 		s.Close()
 	}
-	p.list = nil
+	p.streams = nil
 }

@@ -14,9 +14,9 @@ import (
 func pair(p *sparePool) (far net.Conn) {
 	near, far := net.Pipe()
 	p.mu.Lock()
-	p.opening++
+	p.openingCount++
 	p.mu.Unlock()
-	p.put(near, nil)
+	p.finishOpen(near, nil)
 	return far
 }
 
@@ -59,7 +59,7 @@ func TestOldSpareIsClosed(t *testing.T) {
 			t.Errorf("%d are wanted beside one that is good", n)
 		}
 
-		p.put(nil, errors.New("refused"))
+		p.finishOpen(nil, errors.New("refused"))
 		time.Sleep(2 * time.Second)
 		p.closeStale()
 		if _, err := far.Read(make([]byte, 1)); err == nil {
@@ -72,7 +72,7 @@ func TestOldSpareIsClosed(t *testing.T) {
 
 		p.close()
 		near, late := net.Pipe()
-		p.put(near, nil)
+		p.finishOpen(near, nil)
 		if _, err := late.Read(make([]byte, 1)); err == nil {
 			t.Error("one that came after the end was kept")
 		}
@@ -84,7 +84,7 @@ func TestSpareReadsAndCopiesEveryByte(t *testing.T) {
 	for _, how := range []string{"WriteTo", "Read"} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
-			s := newSpare(near)
+			s := newSpareStream(near)
 			go func() { far.Write(want); far.Close() }()
 
 			var got bytes.Buffer

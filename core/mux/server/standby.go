@@ -30,12 +30,12 @@ const (
 // watchForSilence watches conn in the background, and dials a replacement if no data arrives soon. The caller
 // holds w.mu.
 func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester) {
-	arrival := conn.NextData()
-	if w.awaitedData == arrival {
+	arrival := conn.NotifyOnNextData()
+	if w.watchedNextData == arrival {
 		return // an earlier command is already watching this connection
 	}
 
-	w.awaitedData = arrival
+	w.watchedNextData = arrival
 	silentFor := func(d time.Duration) bool {
 		select {
 		case <-arrival:
@@ -51,7 +51,7 @@ func (s *Server) watchForSilence(w *sharedConn, conn *ssh.Conn, a *requester) {
 			return
 		}
 		s.wg.Go(conn.Ping)
-		if silentFor(max(standbyAfter, 3*conn.RoundTrip())) {
+		if silentFor(max(standbyAfter, 3*conn.LoginRTT())) {
 			s.dialStandby(w, conn, a, arrival)
 		}
 	})
@@ -76,16 +76,16 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 		w.stopWaiting(t)
 	}
 
-	if w.awaitedData == arrival {
-		w.awaitedData = nil // if the dial has failed, the next command tries again
+	if w.watchedNextData == arrival {
+		w.watchedNextData = nil // if the dial has failed, the next command tries again
 	}
 }
 
-// watchedStream is a stream to an agent. It calls watchForSilence if the connection stays silent after a write.
+// silenceWatchedStream is a stream to an agent. It calls watchForSilence if the connection stays silent after a write.
 // It uses a timer, because starting a goroutine for each write would delay the echo of keystrokes.
-type watchedStream struct {
+type silenceWatchedStream struct {
 	net.Conn
-	agent      *agent
+	agent      *agentdState
 	client     *requester
 	countBytes func(bytes int) // see trafficTracker.addStream
 
@@ -95,15 +95,15 @@ type watchedStream struct {
 	dataArrived <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 
-func (s *watchedStream) Read(p []byte) (int, error) {
+func (s *silenceWatchedStream) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
 	s.countBytes(n)
 	return n, err
 }
 
-func (s *watchedStream) Write(p []byte) (int, error) {
+func (s *silenceWatchedStream) Write(p []byte) (int, error) {
 	s.countBytes(len(p))
-	arrival := s.agent.conn.NextData()
+	arrival := s.agent.conn.NotifyOnNextData()
 	n, err := s.Conn.Write(p)
 
 	s.mu.Lock()
@@ -120,7 +120,7 @@ func (s *watchedStream) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (s *watchedStream) checkSilence() {
+func (s *silenceWatchedStream) checkSilence() {
 	s.mu.Lock()
 	arrival := s.dataArrived
 	s.dataArrived = nil
@@ -136,15 +136,15 @@ func (s *watchedStream) checkSilence() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.liveConn() == conn && w.clients > 0 && !conn.IsUploading() {
+	if w.liveConn() == conn && w.clientCount > 0 && !conn.UploadedRecently() {
 		w.server.watchForSilence(w, conn, s.client)
 	}
 }
 
 // WriteTo lets io.Copy read directly from the stream.
-func (s *watchedStream) WriteTo(w io.Writer) (int64, error) {
-	return socket.Copy(countedWriter{w, s.countBytes}, s.Conn)
+func (s *silenceWatchedStream) WriteTo(w io.Writer) (int64, error) {
+	return socket.CopyAdaptive(countedWriter{w, s.countBytes}, s.Conn)
 }
 
 // CloseWrite shuts down the sending side of the stream.
-func (s *watchedStream) CloseWrite() error { return closeWrite(s.Conn) }
+func (s *silenceWatchedStream) CloseWrite() error { return closeWrite(s.Conn) }

@@ -15,5 +15,5 @@ func (s *Server) connState(h mux.Hello) wire.ConnState {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return wire.ConnState{Shared: w.traffic.shouldYield(h.Command), AbandonedAt: w.abandonedAt}
+	return wire.ConnState{Shared: w.traffic.shouldYield(h.CommandID), AbandonedAt: w.abandonedAt}
 }

@@ -56,12 +56,14 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 
 	pins := hostkey.OpenStore(t.TempDir())
 	s, connect := serving(t, func(ctx context.Context, route *sshconfig.Chain, _ func(string, ...any), _ io.Writer) (*ssh.Conn, error) {
-		return ssh.Dial(ctx, ssh.Params{Config: route.Target, Pins: pins, Dial: func(context.Context, *sshconfig.Config) (net.Conn, error) {
+		return ssh.Dial(ctx, ssh.DialParams{Config: route.Target, Pins: pins, Dial: func(context.Context, *sshconfig.Config) (net.Conn, error) {
 			return net.Dial("tcp", l.Addr().String())
 		}})
 	}, nil)
 
-	s.CheckPins = func(c *ssh.Conn, _ *sshconfig.Chain, _ string) (string, bool) { return "stamp", c.StillPinned() }
+	s.CheckHostKeyPins = func(c *ssh.Conn, _ *sshconfig.Chain, _ string) (string, bool) {
+		return "stamp", c.IsHostKeyStillPinned()
+	}
 	c := connect()
 	ask(t, c, true)
 
@@ -81,14 +83,14 @@ func TestChangedPinOrLogoutClosesConnection(t *testing.T) { // R32
 		"logout":      {true, "own"},
 	} {
 		g := agentAt(t, "m_1")
-		s := New(Config{CheckPins: func(*ssh.Conn, *sshconfig.Chain, string) (string, bool) { return "", c.pinned }})
-		w := &sharedConn{server: s, route: new(sshconfig.Chain), conn: g.conn, agents: map[agentKey]*agent{{plane: "own"}: g}}
+		s := New(Config{CheckHostKeyPins: func(*ssh.Conn, *sshconfig.Chain, string) (string, bool) { return "", c.pinned }})
+		w := &sharedConn{server: s, sshRoute: new(sshconfig.Chain), conn: g.conn, agentdStates: map[agentdKey]*agentdState{{plane: "own"}: g}}
 		s.conns["box"] = w
-		s.checkConn(w, false)
+		s.maintainConn(w, false)
 		s.closePlaneConns(c.logout)
 		s.wg.Wait()
-		if kept := name == "unaffected"; (w.liveConn() != nil) != kept || (len(w.agents) > 0) != kept {
-			t.Errorf("%s: got open %t, with %d tokens", name, w.liveConn() != nil, len(w.agents))
+		if kept := name == "unaffected"; (w.liveConn() != nil) != kept || (len(w.agentdStates) > 0) != kept {
+			t.Errorf("%s: got open %t, with %d tokens", name, w.liveConn() != nil, len(w.agentdStates))
 		}
 	}
 }

@@ -17,5 +17,5 @@ func supersedes(client, running mux.Build) bool {
 	case artifact.Newer(running.Version, client.Version):
 		return false
 	}
-	return client.Program > running.Program
+	return client.ProgramModTime > running.ProgramModTime
 }

@@ -29,19 +29,19 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Host implements sdk.Host for this machine. The Facts method returns HostFacts. Root and SearchPath are for tests that
-// simulate a small machine in a directory: Root is prepended to every path, and SearchPath replaces PATH.
+// Host implements sdk.Host for this machine. The Facts method returns HostFacts. Root and PathEnvOverride are for tests that
+// simulate a small machine in a directory: Root is prepended to every path, and PathEnvOverride replaces PATH.
 type Host struct {
-	HostFacts  sdk.Facts
-	Root       string
-	SearchPath string
-	OnProgress func(message string) // shows progress messages; if it is nil, they are discarded
+	HostFacts       sdk.Facts
+	FakeRoot        string
+	PathEnvOverride string
+	OnProgress      func(message string) // shows progress messages; if it is nil, they are discarded
 }
 
 // GatherFacts collects the facts about this machine and account.
 func GatherFacts() (sdk.Facts, error) {
 	f := sdk.Facts{
-		OS: runtime.GOOS, Arch: runtime.GOARCH, OSRelease: osRelease(), UID: uint32(os.Geteuid()),
+		OS: runtime.GOOS, Arch: runtime.GOARCH, OSRelease: readOSRelease(), UID: uint32(os.Geteuid()),
 		Privilege: sdk.PrivilegeNone, Phase: sdk.PhaseResident,
 	}
 
@@ -77,7 +77,7 @@ func accountName() string {
 	return cmp.Or(strings.TrimSpace(string(out)), strconv.Itoa(os.Geteuid()))
 }
 
-func osRelease() map[string]string {
+func readOSRelease() map[string]string {
 	for _, p := range []string{"/etc/os-release", "/usr/lib/os-release"} {
 		if b, err := os.ReadFile(p); err == nil {
 			return parseOSRelease(string(b))
@@ -103,7 +103,7 @@ func parseOSRelease(text string) map[string]string {
 	return m
 }
 
-func (h *Host) rootedPath(p string) string { return path.Join(h.Root, p) }
+func (h *Host) rootedPath(p string) string { return path.Join(h.FakeRoot, p) }
 
 // Facts returns the field HostFacts.
 func (h *Host) Facts(context.Context) (sdk.Facts, error) { return h.HostFacts, nil }
@@ -142,11 +142,11 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	cmd := exec.CommandContext(ctx, program, c.Argv[1:]...)
 	cmd.Args[0] = c.Argv[0]
 	cmd.Dir = h.HostFacts.Home
-	if h.Root != "" {
-		cmd.Dir = h.Root
+	if h.FakeRoot != "" {
+		cmd.Dir = h.FakeRoot
 	}
 
-	cmd.Env = h.environ()
+	cmd.Env = h.minimalEnv()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
@@ -154,7 +154,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}
 
-	stdout, stderr := &cappedBuffer{max: limit}, &cappedBuffer{max: limit}
+	stdout, stderr := &cappedBuffer{maxBytes: limit}, &cappedBuffer{maxBytes: limit}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	err = cmd.Run()
 	if ctx.Err() != nil {
@@ -178,7 +178,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 }
 
 func (h *Host) lookPath(name string) (string, error) {
-	if h.SearchPath == "" || strings.Contains(name, "/") {
+	if h.PathEnvOverride == "" || strings.Contains(name, "/") {
 		p, err := exec.LookPath(name)
 		if err != nil {
 			return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
@@ -186,7 +186,7 @@ func (h *Host) lookPath(name string) (string, error) {
 		return p, nil
 	}
 
-	for _, dir := range strings.Split(h.SearchPath, ":") {
+	for _, dir := range strings.Split(h.PathEnvOverride, ":") {
 		p := path.Join(dir, name)
 		if st, err := os.Stat(p); err == nil && st.Mode().IsRegular() && st.Mode().Perm()&0o111 != 0 {
 			return p, nil
@@ -196,10 +196,10 @@ func (h *Host) lookPath(name string) (string, error) {
 	return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
 }
 
-// environ returns a minimal environment, with this process's PATH and LC_ALL=C.
-func (h *Host) environ() []string {
+// minimalEnv returns a minimal environment, with this process's PATH and LC_ALL=C.
+func (h *Host) minimalEnv() []string {
 	env := []string{"HOME=" + h.HostFacts.Home, "USER=" + h.HostFacts.User, "LOGNAME=" + h.HostFacts.User, "LC_ALL=C"}
-	p := h.SearchPath
+	p := h.PathEnvOverride
 	if p == "" {
 		p = os.Getenv("PATH")
 	}
@@ -251,16 +251,16 @@ func (h *Host) Progress(_ context.Context, message string) {
 	}
 }
 
-// cappedBuffer is a writer that keeps only the first `max` bytes.
+// cappedBuffer is a writer that keeps only the first maxBytes bytes.
 type cappedBuffer struct {
 	b         []byte
-	max       int
+	maxBytes  int
 	truncated bool
 }
 
 func (c *cappedBuffer) Write(p []byte) (int, error) {
 	n := len(p)
-	if remaining := c.max - len(c.b); n > remaining {
+	if remaining := c.maxBytes - len(c.b); n > remaining {
 		c.truncated = true
 		p = p[:remaining]
 	}

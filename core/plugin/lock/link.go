@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Link creates a symbolic link to dir/program for each plugin that this program contains, and writes
+// LinkAndLockPlugins creates a symbolic link to dir/program for each plugin that this program contains, and writes
 // dir/plugins.lock. It does not run the program, which may have been built for another system.
-func Link(dir, program string, plugins []sdk.Description) error {
+func LinkAndLockPlugins(dir, program string, plugins []sdk.Description) error {
 	sum, err := hashFile(filepath.Join(dir, program))
 	if err != nil {
 		return fmt.Errorf("cannot hash the plugins: %w", err)
@@ -24,17 +24,17 @@ func Link(dir, program string, plugins []sdk.Description) error {
 	var l Lock
 	for _, d := range plugins {
 		name := d.FileName()
-		if err := symlink(program, filepath.Join(dir, name)); err != nil {
+		if err := ensureSymlink(program, filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("cannot link %s: %w", name, err)
 		}
-		l = l.With(Entry{File: name, SHA256: sum, Description: d})
+		l = l.With(Entry{FileName: name, SHA256: sum, Description: d})
 	}
 
 	return Write(filepath.Join(dir, FileName), l)
 }
 
-// symlink makes path a symbolic link to target.
-func symlink(target, path string) error {
+// ensureSymlink makes path a symbolic link to target.
+func ensureSymlink(target, path string) error {
 	if to, err := os.Readlink(path); err == nil && to == target {
 		return nil
 	}

@@ -42,11 +42,11 @@ type Lock struct {
 
 // Entry describes one plugin in a lock file.
 type Entry struct {
-	File        string          `json:"file"` // base name, such as fleet-probe-host
+	FileName    string          `json:"file"` // base name, such as fleet-probe-host
 	SHA256      string          `json:"sha256"`
 	Description sdk.Description `json:"description"`
-	// Builds has the hashes of the same plugin for other platforms, by GOOS/GOARCH.
-	Builds map[string]string `json:"builds,omitempty"`
+	// OtherBuildsSHA256 has the hashes of the same plugin for other platforms, by GOOS/GOARCH.
+	OtherBuildsSHA256 map[string]string `json:"builds,omitempty"`
 }
 
 // ErrMalformed is wrapped by every error about the content of a lock file.
@@ -69,28 +69,28 @@ func Parse(b []byte) (Lock, error) {
 		if err := e.check(); err != nil {
 			return Lock{}, fmt.Errorf("%w: %s", ErrMalformed, err)
 		}
-		if seen[e.File] {
-			return Lock{}, fmt.Errorf("%w: %s is listed twice", ErrMalformed, e.File)
+		if seen[e.FileName] {
+			return Lock{}, fmt.Errorf("%w: %s is listed twice", ErrMalformed, e.FileName)
 		}
-		seen[e.File] = true
+		seen[e.FileName] = true
 	}
 
 	return l, nil
 }
 
 func (e Entry) check() error {
-	if _, _, ok := sdk.ParseFileName(e.File); !ok {
-		return fmt.Errorf("%q is not the name of a plugin", e.File)
+	if _, _, ok := sdk.ParseFileName(e.FileName); !ok {
+		return fmt.Errorf("%q is not the name of a plugin", e.FileName)
 	}
 	if b, err := hex.DecodeString(e.SHA256); err != nil || len(b) != sha256.Size || e.SHA256 != strings.ToLower(e.SHA256) {
-		return fmt.Errorf("%s: %q is not a SHA-256 hash", e.File, e.SHA256)
+		return fmt.Errorf("%s: %q is not a SHA-256 hash", e.FileName, e.SHA256)
 	}
 	if err := e.Description.Check(); err != nil {
-		return fmt.Errorf("%s: %s", e.File, err)
+		return fmt.Errorf("%s: %s", e.FileName, err)
 	}
 
-	if e.Description.FileName() != e.File {
-		return fmt.Errorf("the entry for %s describes a different plugin, %s", e.File, e.Description.FileName())
+	if e.Description.FileName() != e.FileName {
+		return fmt.Errorf("the entry for %s describes a different plugin, %s", e.FileName, e.Description.FileName())
 	}
 
 	return nil
@@ -137,7 +137,7 @@ func Write(path string, l Lock) error {
 func (l Lock) Encode() ([]byte, error) {
 	l.Schema = Schema
 	l.Plugins = slices.Clone(l.Plugins)
-	slices.SortFunc(l.Plugins, func(a, b Entry) int { return strings.Compare(a.File, b.File) })
+	slices.SortFunc(l.Plugins, func(a, b Entry) int { return strings.Compare(a.FileName, b.FileName) })
 	b, err := json.MarshalIndent(l, "", "  ")
 	if err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (l Lock) Encode() ([]byte, error) {
 // Get finds a plugin by file name.
 func (l Lock) Get(file string) (Entry, bool) {
 	for _, e := range l.Plugins {
-		if e.File == file {
+		if e.FileName == file {
 			return e, true
 		}
 	}
@@ -157,14 +157,14 @@ func (l Lock) Get(file string) (Entry, bool) {
 
 // With returns a copy of the lock with an entry added or replaced.
 func (l Lock) With(e Entry) Lock {
-	return Lock{Schema: Schema, Plugins: append(l.Without(e.File).Plugins, e)}
+	return Lock{Schema: Schema, Plugins: append(l.Without(e.FileName).Plugins, e)}
 }
 
 // Without returns a copy of the lock with the named file's entry removed.
 func (l Lock) Without(file string) Lock {
 	kept := []Entry{}
 	for _, e := range l.Plugins {
-		if e.File != file {
+		if e.FileName != file {
 			kept = append(kept, e)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 func entry(file, sum string) Entry {
 	kind, name, _ := sdk.ParseFileName(file)
-	return Entry{File: file, SHA256: sum, Description: sdk.Description{
+	return Entry{FileName: file, SHA256: sum, Description: sdk.Description{
 		Schema: sdk.SchemaDescription, Kind: kind, Name: name, Version: "1", Protocols: []string{kind.Protocol()},
 		Targets: []string{}, Commands: [][]string{},
 	}}

@@ -138,10 +138,10 @@ func singleProblem(summary string, steps ...remedy.Step) []Problem {
 // RunAsPlanePrefix starts a command of planed under the account of its service.
 const RunAsPlanePrefix = "runuser -u fleet -- planed "
 
-// PlaneAdmin is the remedy.Step.Who for work on the server.
+// PlaneAdmin is the remedy.Step.WhoToAsk for work on the server.
 const PlaneAdmin = "root on the plane's host"
 
 // PlaneHostStep returns a step for the server's administrator.
 func PlaneHostStep(effect remedy.Effect, text, line string) remedy.Step {
-	return remedy.Step{Effect: effect, Text: text, Command: line, Who: PlaneAdmin}
+	return remedy.Step{Effect: effect, Text: text, Command: line, WhoToAsk: PlaneAdmin}
 }

@@ -26,7 +26,7 @@ func (exposedError) Unwrap() error { return fs.ErrPermission }
 func chmod(fd int, mode uint32) (fixed *uint32, err error) {
 	err = retryOnEINTR(func() error { return unix.Fchmod(fd, mode) })
 	var st unix.Stat_t
-	if !durable.IsUnsupported(err) || unix.Fstat(fd, &st) != nil {
+	if !durable.IsUnsupportedByFS(err) || unix.Fstat(fd, &st) != nil {
 		return nil, err
 	}
 	return new(permOf(&st)), err
@@ -55,7 +55,7 @@ func copyMode(fd int, mode uint32) error {
 
 // setNewTime sets the time of an entry that this copy created, unless the file system refuses that.
 func setNewTime(dir *os.File, name string, mtime int64) error {
-	if err := setTimeAt(dir, name, mtime); !durable.IsUnsupported(err) {
+	if err := setTimeAt(dir, name, mtime); !durable.IsUnsupportedByFS(err) {
 		return err
 	}
 	return nil
@@ -64,7 +64,7 @@ func setNewTime(dir *os.File, name string, mtime int64) error {
 // setDirMode sets the mode of a new directory. It keeps the setgid bit, which the directory inherits from its parent.
 func setDirMode(fd *os.File, mode uint32) error {
 	st, err := statFile(fd)
-	if err != nil || permOf(st)&^unix.S_ISGID == mode { // even a chmod that changes nothing can drop the bit: see durable.MakeDir
+	if err != nil || permOf(st)&^unix.S_ISGID == mode { // even a chmod that changes nothing can drop the bit: see durable.MkdirKeepingSetgid
 		return err
 	}
 	return setNewMode(int(fd.Fd()), mode|permOf(st)&unix.S_ISGID)

@@ -23,7 +23,7 @@ const (
 	shortLayout = "2006-01-02T15:04:05.999Z"
 )
 
-// Display returns the time as printable.Time does, or "-" for nil.
+// Display returns the time as printable.LocalTime does, or "-" for nil.
 func (t *Time) Display() string {
 	if t == nil {
 		return "-"

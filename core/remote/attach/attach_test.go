@@ -55,9 +55,9 @@ func TestShutdownIsNotSuccess(t *testing.T) {
 func execEndingWith(word string, status frame.ExitStatus) (int, string) {
 	flags := command.Flags{command.String(new(string), "dir", "", "run in `DIR`")}
 	app := &command.App{Name: "fleet", Commands: []*command.Command{
-		{Name: "exec", MaxArgs: 1, Rest: command.RestRequired, Flags: flags, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		{Name: "exec", MaxArgs: 1, RestMode: command.RestRequired, Flags: flags, Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			return Run(ctx, &reach.Agent{Target: named{}, MachineCall: fanout.NewMachineCall(c, lookup.Machine{})},
-				Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+				Options{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 					return &status, nil
 				})
 		})},
@@ -79,16 +79,16 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		stdin   io.Reader
-		streams Streams
+		streams Options
 		toFile  bool
 		want    string
 	}{
-		{"pipe", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
-		{"file", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true, FromOldest: true}, true, output},
-		{"--from", keyboardOnly{}, Streams{KeysStayLocal: true, HadPTY: true}, false, output},
-		{"session without a terminal", keyboardOnly{}, Streams{KeysStayLocal: true, FromOldest: true}, false, output},
-		{"finished session", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, false, output},
-		{"script", strings.NewReader(""), Streams{HadPTY: true, FromOldest: true}, false, output},
+		{"pipe", keyboardOnly{}, Options{InputNotForwarded: true, EverHadPTY: true, FromOldestOutput: true}, false, "a\x1b[1mb"},
+		{"file", keyboardOnly{}, Options{InputNotForwarded: true, EverHadPTY: true, FromOldestOutput: true}, true, output},
+		{"--from", keyboardOnly{}, Options{InputNotForwarded: true, EverHadPTY: true}, false, output},
+		{"session without a terminal", keyboardOnly{}, Options{InputNotForwarded: true, FromOldestOutput: true}, false, output},
+		{"finished session", keyboardOnly{}, Options{EverHadPTY: true, FromOldestOutput: true}, false, output},
+		{"script", strings.NewReader(""), Options{EverHadPTY: true, FromOldestOutput: true}, false, output},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			transfer := func(_ context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
@@ -96,7 +96,7 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 				return new(frame.ExitStatus), err
 			}
 			app := &command.App{Name: "fleet", Commands: []*command.Command{
-				{Name: "attach", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+				{Name: "attach", Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 					return Run(ctx, &reach.Agent{Target: named{}, MachineCall: fanout.NewMachineCall(c, lookup.Machine{})}, row.streams, transfer)
 				})},
 			}}
@@ -126,7 +126,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		var got chan<- os.Signal
 		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
 		ctx, cancel := context.WithCancelCause(t.Context())
-		passed, stop := catchSignals(c, Streams{ForwardSignals: true}, cancel)
+		passed, stop := catchSignals(c, Options{ForwardSignals: true}, cancel)
 		defer stop()
 
 		got <- syscall.SIGTERM
@@ -136,7 +136,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 			t.Errorf("signal: got name %s, %v; want TERM with the context alive", name, ctx.Err())
 		}
 
-		time.Sleep(interrupt.RepeatWindow)
+		time.Sleep(interrupt.DuplicateSignalWindow)
 		got <- syscall.SIGTERM
 		synctest.Wait()
 		if ctx.Err() == nil {

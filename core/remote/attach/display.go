@@ -18,14 +18,14 @@ import (
 // display copies a session's output to the terminal, and records which modes the output changes. fleet can then reset
 // them if the person leaves a full-screen program.
 type display struct {
-	w       io.Writer
-	status  *StatusLine
-	redraws chan struct{} // has a value while the program should redraw its screen
+	w              io.Writer
+	statusLine     *StatusLine
+	redrawRequests chan struct{} // has a value while the program should redraw its screen
 
-	mu        sync.Mutex
-	tracker   ansi.Tracker
-	note      string // see showNote
-	noteUntil time.Time
+	mu            sync.Mutex
+	modeTracker   ansi.Tracker
+	note          string // see showNote
+	noteExpiresAt time.Time
 }
 
 func (d *display) Write(p []byte) (int, error) {
@@ -33,11 +33,11 @@ func (d *display) Write(p []byte) (int, error) {
 	defer d.mu.Unlock()
 
 	if d.note != "" {
-		d.status.SetStatus("")
+		d.statusLine.SetStatus("")
 	}
 
 	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
-	d.tracker.Scan(p[:n])
+	d.modeTracker.FeedOutput(p[:n])
 	d.dropExpiredNote()
 	if last, _ := utf8.DecodeLastRune(p); last != utf8.RuneError { // not within a character
 		d.drawNote()
@@ -55,7 +55,7 @@ func (d *display) showNote(text string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.note = text
-	d.noteUntil = time.Now().Add(noteDuration)
+	d.noteExpiresAt = time.Now().Add(noteDuration)
 	d.drawNote()
 	time.AfterFunc(noteDuration, d.expireFullScreenNote) // it writes nothing, so it may outlive the session
 }
@@ -63,31 +63,31 @@ func (d *display) showNote(text string) {
 func (d *display) expireFullScreenNote() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.tracker.Modes.UsesAlternateScreen() {
+	if d.modeTracker.Modes.UsesAlternateScreen() {
 		d.dropExpiredNote()
 	}
 }
 
 // dropExpiredNote requires the mutex.
 func (d *display) dropExpiredNote() {
-	if d.note != "" && d.note != discardingKeysNote && !time.Now().Before(d.noteUntil) {
+	if d.note != "" && d.note != discardingKeysNote && !time.Now().Before(d.noteExpiresAt) {
 		d.note = ""
-		d.requestRedraw()
+		d.requestRedrawLocked()
 	}
 }
 
-// repairStatusRow restores the row of a full-screen program that the status line has erased.
-func (d *display) repairStatusRow() {
+// redrawIfFullScreen restores the row of a full-screen program that the status line has erased.
+func (d *display) redrawIfFullScreen() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.requestRedraw()
+	d.requestRedrawLocked()
 }
 
-// requestRedraw requires the mutex.
-func (d *display) requestRedraw() {
-	if d.tracker.Modes.UsesAlternateScreen() {
+// requestRedrawLocked requires the mutex.
+func (d *display) requestRedrawLocked() {
+	if d.modeTracker.Modes.UsesAlternateScreen() {
 		select {
-		case d.redraws <- struct{}{}:
+		case d.redrawRequests <- struct{}{}:
 		default:
 		}
 	}
@@ -95,33 +95,33 @@ func (d *display) requestRedraw() {
 
 func (d *display) drawNote() {
 	switch {
-	case d.note == "", d.tracker.InSequence():
-	case d.tracker.Modes.UsesAlternateScreen(): // making room below the cursor would scroll the program's screen
-		d.status.drawOnTop(d.note)
+	case d.note == "", d.modeTracker.InSequence():
+	case d.modeTracker.Modes.UsesAlternateScreen(): // making room below the cursor would scroll the program's screen
+		d.statusLine.drawOnFirstRow(d.note)
 	default:
-		d.status.SetStatus(d.note)
+		d.statusLine.SetStatus(d.note)
 	}
 }
 
-// resumeSequence repeats the start of an escape sequence that the status line has cut off.
-func (d *display) resumeSequence() {
+// resendPartialEscape repeats the start of an escape sequence that the status line has cut off.
+func (d *display) resendPartialEscape() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if start := d.tracker.IncompleteSequence(); len(start) > 0 {
+	if start := d.modeTracker.IncompleteSequence(); len(start) > 0 {
 		d.w.Write(start)
 	}
 }
 
-// resetModes restores the terminal's default modes. It writes nothing if no mode is changed.
-func (d *display) resetModes() {
+// resetTerminalModes restores the terminal's default modes. It writes nothing if no mode is changed.
+func (d *display) resetTerminalModes() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var out []byte
-	if d.tracker.InSequence() {
+	if d.modeTracker.InSequence() {
 		out = append(out, ansi.Cancel)
 	}
-	out = append(out, d.tracker.Modes.ResetSequences()...)
-	d.tracker = ansi.Tracker{}
+	out = append(out, d.modeTracker.Modes.ResetSequences()...)
+	d.modeTracker = ansi.Tracker{}
 	if len(out) > 0 {
 		d.w.Write(out)
 	}
@@ -130,48 +130,48 @@ func (d *display) resetModes() {
 // gapReporter reports the output that this client does not get.
 type gapReporter struct {
 	agent   *reach.Agent
-	streams Streams
+	options Options
 	display *display
 
-	missingBytes atomic.Int64 // deleted bytes that make the command fail
+	deletedBytes atomic.Int64 // deleted bytes that make the command fail
 	skippedBytes atomic.Int64
 }
 
 // onLost implements agentclient.Attachment.OnOutputLost.
 func (g *gapReporter) onLost(from, to int64) {
 	g.agent.MachineCall.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
-	if from > 0 || !g.streams.FromOldest {
-		g.missingBytes.Add(to - from)
+	if from > 0 || !g.options.FromOldestOutput {
+		g.deletedBytes.Add(to - from)
 	}
 }
 
 // onSkipped implements agentclient.Attachment.OnOutputSkipped. The note goes to the main screen, where it stays in the scrollback.
 func (g *gapReporter) onSkipped(from, to int64) {
 	g.skippedBytes.Add(to - from)
-	g.display.resetModes()
-	g.agent.MachineCall.Stderr.Printf("\r\n%s\r\n", g.skipNote(to-from))
+	g.display.resetTerminalModes()
+	g.agent.MachineCall.Stderr.Printf("\r\n%s\r\n", g.formatSkipNote(to-from))
 }
 
-// summarize repeats the notes at the end, because they have scrolled away.
-func (g *gapReporter) summarize() {
+// printSkippedTotal repeats the notes at the end, because they have scrolled away.
+func (g *gapReporter) printSkippedTotal() {
 	if size := g.skippedBytes.Load(); size > 0 {
-		g.agent.MachineCall.Notef("\n%s", g.skipNote(size))
+		g.agent.MachineCall.Notef("\n%s", g.formatSkipNote(size))
 	}
 }
 
-// skipNote names a file and not a pager, for which the program would have to wait.
-func (g *gapReporter) skipNote(size int64) string {
+// formatSkipNote names a file and not a pager, for which the program would have to wait.
+func (g *gapReporter) formatSkipNote(size int64) string {
 	machine := command.Quote(g.agent.Target.Name())
 	if reach.IsRelayed(g.agent.Target) {
 		machine = "--via-depot " + machine
 	}
 	return fmt.Sprintf("fleet: skipped %d bytes; to save all retained output (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log",
-		size, machine, *g.streams.SessionID)
+		size, machine, *g.options.SessionID)
 }
 
-// checkComplete returns an error if a pipe or a file has not got all output.
-func (g *gapReporter) checkComplete(exit *frame.ExitStatus) error {
-	if missing := g.missingBytes.Load(); missing > 0 && !exit.HostGone {
+// checkOutputComplete returns an error if a pipe or a file has not got all output.
+func (g *gapReporter) checkOutputComplete(exit *frame.ExitStatus) error {
+	if missing := g.deletedBytes.Load(); missing > 0 && !exit.HostGone {
 		if exit.Shutdown {
 			return fault.New(fault.Failure, "output_missing", "%d bytes of output are missing; the command was terminated by a shutdown or reboot", missing)
 		}

@@ -21,15 +21,15 @@ func TestFullScreenProgramRedrawsOverNotices(t *testing.T) {
 	}{
 		"notice expires":    {fullScreen, func(d *display) { d.showNote(discardedKeysNote) }, redraw},
 		"still discarding":  {fullScreen, func(d *display) { d.showNote(discardingKeysNote) }, nil},
-		"stall ends":        {fullScreen, (*display).repairStatusRow, redraw},
+		"stall ends":        {fullScreen, (*display).redrawIfFullScreen, redraw},
 		"notice in a shell": {"$ ", func(d *display) { d.showNote(discardedKeysNote) }, nil},
-		"stall in a shell":  {"$ ", (*display).repairStatusRow, nil},
+		"stall in a shell":  {"$ ", (*display).redrawIfFullScreen, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			call := &command.Call{Stderr: command.NewText(io.Discard)}
-			d := &display{w: io.Discard, status: NewStatusLine(call, "box"), redraws: make(chan struct{}, 1)}
+			d := &display{w: io.Discard, statusLine: NewStatusLine(call, "box"), redrawRequests: make(chan struct{}, 1)}
 			sizes := make(chan agentclient.Size, 10)
-			go forwardSizes(func() agentclient.Size { return agentclient.Size{Rows: 24, Cols: 80} }, nil, d.redraws, sizes, t.Context().Done())
+			go forwardWindowSizes(func() agentclient.Size { return agentclient.Size{Rows: 24, Cols: 80} }, nil, d.redrawRequests, sizes, t.Context().Done())
 			io.WriteString(d, c.output)
 			c.event(d)
 			time.Sleep(2 * noteDuration)

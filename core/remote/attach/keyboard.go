@@ -29,29 +29,29 @@ func (k *DetachKey) Flag() command.Flag {
 
 // Check returns an error if k does not name a usable key.
 func (k DetachKey) Check() error {
-	if k.key() == ansi.OtherKey {
+	if k.ansiKey() == ansi.OtherKey {
 		return fault.Usagef("cannot use %q as the detach key", string(k)).
 			WithHint(`use none, or ctrl- with one of \ ] ^ _ or a letter other than c, h, i, j and m`)
 	}
 	return nil
 }
 
-// key returns ansi.NoKey for "none", and ansi.OtherKey for an invalid name.
-func (k DetachKey) key() ansi.Key {
+// ansiKey returns ansi.NonKeyInput for "none", and ansi.OtherKey for an invalid name.
+func (k DetachKey) ansiKey() ansi.Key {
 	name := strings.ToLower(cmp.Or(string(k), defaultDetachKey))
 	char, isControl := strings.CutPrefix(name, "ctrl-")
 	switch {
 	case name == "none":
-		return ansi.NoKey
+		return ansi.NonKeyInput
 	case !isControl, len(char) != 1, strings.Contains("chijm[", char): // the interrupt, Backspace, Tab, Enter and Escape
 		return ansi.OtherKey
 	}
 	return ansi.ControlKey(rune(char[0]))
 }
 
-// hint tells the user how to detach.
-func (k DetachKey) hint() string {
-	if k.key() == ansi.NoKey {
+// detachHint tells the user how to detach.
+func (k DetachKey) detachHint() string {
+	if k.ansiKey() == ansi.NonKeyInput {
 		return "Enter ~ . detaches"
 	}
 	name := cmp.Or(string(k), defaultDetachKey)
@@ -63,14 +63,14 @@ var errTerminalGone = errors.New("the terminal is gone")
 
 // terminalInput reads a terminal, and leaves the session if the terminal is gone. Only a typed Ctrl-D ends the input.
 type terminalInput struct {
-	terminal   io.Reader
-	disconnect context.CancelCauseFunc
-	prompt     enterPrompt
+	terminal    io.Reader
+	disconnect  context.CancelCauseFunc
+	enterPrompt enterPrompt
 }
 
 func (t *terminalInput) Read(p []byte) (int, error) {
 	n, err := t.terminal.Read(p)
-	for err == nil && t.prompt.answer() { // the terminal delivers whole lines
+	for err == nil && t.enterPrompt.answerIfOpen() { // the terminal delivers whole lines
 		n, err = t.terminal.Read(p)
 	}
 	if err != nil && (err != io.EOF || !command.IsTerminal(t.terminal)) {
@@ -90,38 +90,38 @@ const (
 // two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down, except during a stall. All other
 // input passes unchanged, and so does a bracketed paste.
 type keyFilter struct {
-	r          io.Reader
-	detachKey  ansi.Key
-	disconnect context.CancelCauseFunc
-	offline    atomic.Bool
-	stallEnd   atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.OnStalled
-	prompt     enterPrompt
+	r                io.Reader
+	detachKey        ansi.Key
+	disconnect       context.CancelCauseFunc
+	offline          atomic.Bool
+	stallEndUnixNano atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.OnStalled
+	enterPrompt      enterPrompt
 
-	sequence        []byte // the incomplete escape sequence
-	sequenceSent    int    // how much of it an earlier Read has returned
-	midLine         bool   // the last key was not Enter
-	pasting         bool
-	heldTilde       []byte // the held tilde, as the terminal has sent it
-	out             bytes.Buffer
-	disconnectCause error // why the person leaves
+	partialEscape    []byte // the incomplete escape sequence
+	escapeBytesSent  int    // how much of it an earlier Read has returned
+	midLine          bool   // the last key was not Enter
+	inBracketedPaste bool
+	heldTilde        []byte // the held tilde, as the terminal has sent it
+	pendingInput     bytes.Buffer
+	disconnectCause  error // why the person leaves
 }
 
 func (k *keyFilter) setConnected(connected bool) {
 	k.offline.Store(!connected)
 	if connected {
-		k.stallEnd.Store(0)
+		k.stallEndUnixNano.Store(0)
 	}
 }
 
-func (k *keyFilter) stallUntil(end time.Time) { k.stallEnd.Store(end.UnixNano()) }
+func (k *keyFilter) setStallEnd(end time.Time) { k.stallEndUnixNano.Store(end.UnixNano()) }
 
 // isDisconnected reports whether the session can no longer be expected to get the keys.
 func (k *keyFilter) isDisconnected() bool {
-	return k.offline.Load() && time.Now().UnixNano() >= k.stallEnd.Load()
+	return k.offline.Load() && time.Now().UnixNano() >= k.stallEndUnixNano.Load()
 }
 
 func (k *keyFilter) Read(p []byte) (int, error) {
-	for k.out.Len() == 0 {
+	for k.pendingInput.Len() == 0 {
 		if k.disconnectCause != nil {
 			k.disconnect(k.disconnectCause)
 			return 0, agentclient.ErrDetached // not io.EOF, because the session continues
@@ -132,78 +132,78 @@ func (k *keyFilter) Read(p []byte) (int, error) {
 			k.addByte(p[i])
 		}
 
-		mayBeTyped := len(k.sequence) <= 2 || k.sequenceSent > 0 // the Escape key must not wait, and neither must what follows it
-		if mayBeTyped && len(k.sequence) > k.sequenceSent {
-			k.forward(k.sequence[k.sequenceSent:])
-			k.sequenceSent = len(k.sequence)
+		mayBeTyped := len(k.partialEscape) <= 2 || k.escapeBytesSent > 0 // the Escape key must not wait, and neither must what follows it
+		if mayBeTyped && len(k.partialEscape) > k.escapeBytesSent {
+			k.queueForSession(k.partialEscape[k.escapeBytesSent:])
+			k.escapeBytesSent = len(k.partialEscape)
 		}
 		if err != nil && k.disconnectCause == nil { // raw mode has no end of input
 			k.disconnectCause = errTerminalGone
 		}
 	}
 
-	return k.out.Read(p)
+	return k.pendingInput.Read(p)
 }
 
 func (k *keyFilter) addByte(b byte) {
-	length := len(k.sequence)
+	length := len(k.partialEscape)
 	if (length == 1 && b == '[') || (length > 1 && length < maxKeySequence && b >= ' ') {
-		k.sequence = append(k.sequence, b)
+		k.partialEscape = append(k.partialEscape, b)
 		if length > 1 && b >= '@' {
-			k.endSequence(ansi.DecodeKey(k.sequence))
+			k.finishEscape(ansi.DecodeKey(k.partialEscape))
 		}
 		return
 	}
 
 	if length > 0 {
-		k.endSequence(ansi.OtherKey)
+		k.finishEscape(ansi.OtherKey)
 	}
 
 	if b == ansi.Escape {
-		k.sequence = append(k.sequence, b)
+		k.partialEscape = append(k.partialEscape, b)
 	} else {
 		k.handleKey(ansi.Key(b), []byte{b})
 	}
 }
 
-func (k *keyFilter) endSequence(key ansi.Key) {
-	k.handleKey(key, k.sequence[k.sequenceSent:])
-	k.sequence = k.sequence[:0]
-	k.sequenceSent = 0
+func (k *keyFilter) finishEscape(key ansi.Key) {
+	k.handleKey(key, k.partialEscape[k.escapeBytesSent:])
+	k.partialEscape = k.partialEscape[:0]
+	k.escapeBytesSent = 0
 }
 
 // handleKey handles one key, for which the terminal has sent the bytes `sent`.
 func (k *keyFilter) handleKey(key ansi.Key, sent []byte) {
 	isEnter := key == '\r' || key == '\n'
 	switch {
-	case k.pasting, key == ansi.PasteStart:
-		k.pasting = key != ansi.PasteEnd
-		k.forward(sent)
-	case key == ansi.NoKey:
-		k.out.Write(sent)
+	case k.inBracketedPaste, key == ansi.PasteStart:
+		k.inBracketedPaste = key != ansi.PasteEnd
+		k.queueForSession(sent)
+	case key == ansi.NonKeyInput:
+		k.pendingInput.Write(sent)
 	case key == k.detachKey, key == '.' && k.heldTilde != nil:
 		k.disconnectCause = agentclient.ErrDetached
-	case key == ctrlC && (k.isDisconnected() || k.prompt.isOpen()):
+	case key == ctrlC && (k.isDisconnected() || k.enterPrompt.isOpen()):
 		k.disconnectCause = agentclient.ErrInterrupted
-	case k.prompt.isOpen():
+	case k.enterPrompt.isOpen():
 		if isEnter {
-			k.prompt.answer()
+			k.enterPrompt.answerIfOpen()
 		}
 	case key == '~' && k.heldTilde != nil:
-		k.forward(nil)
+		k.queueForSession(nil)
 	case key == '~' && !k.midLine:
 		k.heldTilde = bytes.Clone(sent)
 	default:
-		k.forward(sent)
+		k.queueForSession(sent)
 		k.midLine = !isEnter
 	}
 }
 
-// forward gives the session a held tilde, and then the input.
-func (k *keyFilter) forward(input []byte) {
-	if !k.prompt.isOpen() {
-		k.out.Write(k.heldTilde)
-		k.out.Write(input)
+// queueForSession gives the session a held tilde, and then the input.
+func (k *keyFilter) queueForSession(input []byte) {
+	if !k.enterPrompt.isOpen() {
+		k.pendingInput.Write(k.heldTilde)
+		k.pendingInput.Write(input)
 	}
 	k.heldTilde = nil
 	k.midLine = true

@@ -52,7 +52,7 @@ func TestKeysThatLeave(t *testing.T) { // R34
 		"tilde with modifyOtherKeys":   {"", "\x1b[27;2;126~.", "", detached},
 		"paste":                        {"", "\x1b[2|00~\r~.\x1c\r~~\x1b|[201~\x1c", "\x1b[200~\r~.\x1c\r~~\x1b[201~", detached},
 	} {
-		if sent, cause := typeKeys(&keyFilter{detachKey: c.key.key()}, c.typed); sent != c.sent || cause != c.cause {
+		if sent, cause := typeKeys(&keyFilter{detachKey: c.key.ansiKey()}, c.typed); sent != c.sent || cause != c.cause {
 			t.Errorf("%s: the session gets %q; %v", name, sent, cause)
 		}
 	}
@@ -81,7 +81,7 @@ func TestCtrlCDuringStall(t *testing.T) { // R34
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			k := new(keyFilter)
-			k.stallUntil(time.Now().Add(c.left))
+			k.setStallEnd(time.Now().Add(c.left))
 			k.setConnected(c.recovered)
 			k.setConnected(false)
 
@@ -96,7 +96,7 @@ func TestCtrlCDuringStall(t *testing.T) { // R34
 func TestAnswerDoesNotReachSession(t *testing.T) { // R34
 	k := new(keyFilter)
 	var sent string
-	if !k.prompt.awaitEnter(t.Context(), func() { sent, _ = typeKeys(k, "y|\r|ls") }) || sent != "ls" {
+	if !k.enterPrompt.awaitEnter(t.Context(), func() { sent, _ = typeKeys(k, "y|\r|ls") }) || sent != "ls" {
 		t.Errorf("the session gets %q", sent)
 	}
 }
@@ -113,7 +113,7 @@ func TestInvalidDetachKeysAreRefused(t *testing.T) {
 func FuzzKeyboard(f *testing.F) {
 	f.Add("a\x1b|[1;5A\x1b\x1b[92;5u")
 	f.Fuzz(func(t *testing.T, typed string) {
-		sent, _ := typeKeys(&keyFilter{detachKey: DetachKey("").key()}, typed)
+		sent, _ := typeKeys(&keyFilter{detachKey: DetachKey("").ansiKey()}, typed)
 		for _, b := range []byte(sent) {
 			if one := string([]byte{b}); strings.Count(sent, one) > strings.Count(typed, one) {
 				t.Fatalf("the session gets %q", sent)

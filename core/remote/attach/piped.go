@@ -14,8 +14,8 @@ import (
 // pipedInput is standard input that is not a terminal. After a read error, the session sees the end of its input, as
 // with ssh. pipedInput remembers the error, so that fleet can report it when the command has finished.
 type pipedInput struct {
-	r   io.Reader
-	err atomic.Pointer[fs.PathError]
+	r       io.Reader
+	readErr atomic.Pointer[fs.PathError]
 }
 
 func (in *pipedInput) Read(p []byte) (int, error) {
@@ -23,15 +23,15 @@ func (in *pipedInput) Read(p []byte) (int, error) {
 
 	var ofFile *fs.PathError // other errors come from the mux's client, which reports them itself
 	if errors.As(err, &ofFile) && !stdio.IsEndOfInput(err) {
-		in.err.Store(ofFile)
+		in.readErr.Store(ofFile)
 	}
 
 	return n, err
 }
 
-// addReadError adds a read error to the session's result. A command that failed keeps its exit code.
-func (in *pipedInput) addReadError(agent *reach.Agent, result error) error {
-	err := in.err.Load()
+// withReadError adds a read error to the session's result. A command that failed keeps its exit code.
+func (in *pipedInput) withReadError(agent *reach.Agent, result error) error {
+	err := in.readErr.Load()
 	if err == nil {
 		return result
 	}

@@ -12,19 +12,19 @@ import (
 
 // StatusLine tells a person at a terminal why a command waits. It implements reach.Person.
 type StatusLine struct {
-	call    *command.Call
-	machine string
+	call        *command.Call
+	machineName string
 
 	mu           sync.Mutex
 	shown        bool
 	questionOpen bool
 	detachHint   string       // ends the line while the connection is down
-	prompt       *enterPrompt // set once a session reads the terminal
+	enterPrompt  *enterPrompt // set once a session reads the terminal
 }
 
 // NewStatusLine returns a status line on standard error, which must be a terminal.
 func NewStatusLine(c *command.Call, machine string) *StatusLine {
-	return &StatusLine{call: c, machine: machine}
+	return &StatusLine{call: c, machineName: machine}
 }
 
 // SetStatus replaces the line, unless a question is open. An empty text removes it.
@@ -51,28 +51,28 @@ func (s *StatusLine) draw(text string) {
 	s.shown = text != ""
 	switch {
 	case s.shown && s.questionOpen: // a question needs the whole line
-		text = s.format(text, "")
+		text = s.fitToWidth(text, "")
 	case s.shown:
-		text = s.format(text, s.detachHint)
+		text = s.fitToWidth(text, s.detachHint)
 	}
 	io.WriteString(s.call.Stderr.Raw(), makeRoom+clearBelow+text+goBack)
 }
 
-// drawOnTop writes over the first row of a full-screen program, where the text stays until the program redraws that row.
-func (s *StatusLine) drawOnTop(text string) {
-	io.WriteString(s.call.Stderr.Raw(), "\x1b7\x1b[H\x1b[0;7m"+s.format(text, "")+"\x1b8")
+// drawOnFirstRow writes over the first row of a full-screen program, where the text stays until the program redraws that row.
+func (s *StatusLine) drawOnFirstRow(text string) {
+	io.WriteString(s.call.Stderr.Raw(), "\x1b7\x1b[H\x1b[0;7m"+s.fitToWidth(text, "")+"\x1b8")
 }
 
-// format shortens the text so that it fits into one row together with the suffix.
-func (s *StatusLine) format(text, suffix string) string {
-	text = printable.Line("fleet: " + s.machine + ": " + text)
+// fitToWidth shortens the text so that it fits into one row together with the suffix.
+func (s *StatusLine) fitToWidth(text, suffix string) string {
+	text = printable.Line("fleet: " + s.machineName + ": " + text)
 	switch width := command.TerminalWidth(s.call.Stderr) - 1; {
 	case width < 1: // the width is unknown
 		return text + suffix
 	case width <= len(suffix):
-		return printable.Truncate(text, width)
+		return printable.EscapeAndTruncate(text, width)
 	default:
-		return printable.Truncate(text, width-len(suffix)) + suffix
+		return printable.EscapeAndTruncate(text, width-len(suffix)) + suffix
 	}
 }
 
@@ -83,7 +83,7 @@ func (s *StatusLine) Confirm(ctx context.Context, reason, action string) bool {
 	if keys != nil {
 		return keys.awaitEnter(ctx, func() { s.setQuestion(true, reason+"; press Enter to "+action) })
 	}
-	yes, _ := s.call.Confirm(ctx, command.Sprintf("fleet: %s: %s; %s? [y/N] ", s.machine, reason, action)) // an interrupt means no
+	yes, _ := s.call.Confirm(ctx, command.Sprintf("fleet: %s: %s; %s? [y/N] ", s.machineName, reason, action)) // an interrupt means no
 	return yes
 }
 
@@ -92,15 +92,15 @@ func (s *StatusLine) setQuestion(open bool, text string) *enterPrompt {
 	defer s.mu.Unlock()
 	s.questionOpen = open
 	s.draw(text)
-	return s.prompt
+	return s.enterPrompt
 }
 
-// connectionChanged removes the line when a connection begins or ends. `keys` is nil if the session does not read the terminal.
-func (s *StatusLine) connectionChanged(keys *enterPrompt) {
+// resetForConnection removes the line when a connection begins or ends. `keys` is nil if the session does not read the terminal.
+func (s *StatusLine) resetForConnection(keys *enterPrompt) {
 	s.SetStatus("")
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.prompt = keys
+	s.enterPrompt = keys
 	s.detachHint = ""
 }
 
@@ -116,8 +116,8 @@ type enterPrompt struct{ pressed atomic.Pointer[chan struct{}] }
 
 func (q *enterPrompt) isOpen() bool { return q.pressed.Load() != nil }
 
-// answer closes the question, and reports whether it was open.
-func (q *enterPrompt) answer() bool {
+// answerIfOpen closes the question, and reports whether it was open.
+func (q *enterPrompt) answerIfOpen() bool {
 	pressed := q.pressed.Swap(nil)
 	if pressed != nil {
 		close(*pressed)

@@ -34,9 +34,9 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
 
-	c.AtAbort(func() { term.Restore(fd, state) })
-	if c.OnTyping != nil {
-		c.OnTyping()
+	c.OnForcedExit(func() { term.Restore(fd, state) })
+	if c.OnKeystrokeRelay != nil {
+		c.OnKeystrokeRelay()
 	}
 
 	winch := make(chan os.Signal, 1)
@@ -46,21 +46,21 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 	signal.Notify(winch, syscall.SIGWINCH)
 	go func() {
 		defer close(ended)
-		forwardSizes(size, winch, shown.redraws, sizes, done)
+		forwardWindowSizes(size, winch, shown.redrawRequests, sizes, done)
 	}()
 
 	at.InitialSize = size()
 	at.Resizes = sizes
-	input := &keyFilter{r: c.Stdin, detachKey: detach.key(), disconnect: cancel}
+	input := &keyFilter{r: c.Stdin, detachKey: detach.ansiKey(), disconnect: cancel}
 	at.Stdin = input
-	at.Keyboard.OnStalled = input.stallUntil
+	at.Keyboard.OnStalled = input.setStallEnd
 	raw := false
 
 	at.OnConnectionChange = func(connected bool) {
-		shown.status.connectionChanged(&input.prompt)
+		shown.statusLine.resetForConnection(&input.enterPrompt)
 		input.setConnected(connected)
 		if !connected {
-			shown.status.setDetachHint(detach.hint())
+			shown.statusLine.setDetachHint(detach.detachHint())
 		}
 		if connected && !raw {
 			raw = true
@@ -81,9 +81,9 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 // redrawDelay is how long a program has to notice a change of the size.
 const redrawDelay = 200 * time.Millisecond
 
-// forwardSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
+// forwardWindowSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
 // moment, as the session host does after a reconnect.
-func forwardSizes(size func() agentclient.Size, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.Size, done <-chan struct{}) {
+func forwardWindowSizes(size func() agentclient.Size, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.Size, done <-chan struct{}) {
 	var restore <-chan time.Time
 	for {
 		shrinks := false

@@ -15,22 +15,22 @@ const (
 	discardedKeysNote  = "discarded the keys that you typed; check the screen"
 )
 
-// typeaheadGuard returns the hooks with which a session drops keys that were typed at an outdated screen.
-func typeaheadGuard(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
+// typeaheadHooks returns the hooks with which a session drops keys that were typed at an outdated screen.
+func typeaheadHooks(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
 	hooks := &agentclient.Keyboard{
 		OnDiscardStart: func() { announce(discardingKeysNote) },
 		OnDiscardEnd:   func() { announce(discardedKeysNote) },
-		OnRecovered:    shown.repairStatusRow,
+		OnRecovered:    shown.redrawIfFullScreen,
 	}
-	if reach.AnnouncedWait(agent.Target) { // the user may have pressed Enter out of impatience
+	if reach.AnnouncedRelayWait(agent.Target) { // the user may have pressed Enter out of impatience
 		fd := int(agent.MachineCall.Stdin.(interface{ Fd() uintptr }).Fd())
-		hooks.DiscardTypeahead = func() bool { return drainInput(fd) }
+		hooks.DiscardTypeahead = func() bool { return discardPendingInput(fd) }
 	}
 	return hooks
 }
 
-// drainInput reads the input that waits in a terminal, and reports whether there was any.
-func drainInput(fd int) (found bool) {
+// discardPendingInput reads the input that waits in a terminal, and reports whether there was any.
+func discardPendingInput(fd int) (found bool) {
 	const maxReads = 1024 // a paste may never end
 	const perSet = 1024   // descriptors
 	buf := make([]byte, os.Getpagesize())

@@ -25,7 +25,7 @@ func TestDrainReadsAnyDescriptor(t *testing.T) {
 		if _, err := w.WriteString("y\n"); err != nil {
 			t.Fatal(err)
 		}
-		if first, second := drainInput(fd), drainInput(fd); !first || second {
+		if first, second := discardPendingInput(fd), discardPendingInput(fd); !first || second {
 			t.Errorf("descriptor %d: drain = %v, then %v; want true, then false", fd, first, second)
 		}
 	}

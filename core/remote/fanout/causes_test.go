@@ -16,7 +16,7 @@ import (
 
 func refusedAt(n int) Failure {
 	name := fmt.Sprintf("web-%d", n)
-	return Failure{Machine: lookup.Machine{Name: name}, Label: name, Hint: "fleet test " + name,
+	return Failure{Machine: lookup.Machine{Name: name}, MachineLabel: name, Hint: "fleet test " + name,
 		Message: fmt.Sprintf("cannot reach dana@10.0.0.%d:22: jump host ops@bastion:22: connection refused", n)}
 }
 
@@ -32,7 +32,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 		}
 		causes.Add(refusedAt(2))
 		causes.Add(refusedAt(1))
-		causes.Add(Failure{Label: "db", Message: "exit status 1"})
+		causes.Add(Failure{MachineLabel: "db", Message: "exit status 1"})
 		began := time.Now()
 		next("db: exit status 1")
 		next("web-[1-2] (2): cannot reach dana@10.0.0.1:22: jump host ops@bastion:22: connection refused (same for the others) hint: fleet test web-1 fleet test web-2")
@@ -52,7 +52,7 @@ func TestOneCauseIsOneMessage(t *testing.T) {
 func TestGroupPrintsEachOutputOnce(t *testing.T) {
 	var groups OutputGroups
 	for name, output := range map[string]string{"web-1": "6.1\n", "web-2": "6.1\n", "web-3": "5.10", "web-5": "6.1\n", "quiet": ""} {
-		w := groups.Out.Writer(name)
+		w := groups.Out.MachineWriter(name)
 		io.WriteString(w, output)
 		w.Flush()
 	}
@@ -68,7 +68,7 @@ func TestGroupPrintsEachOutputOnce(t *testing.T) {
 func TestGroupComparesOutputBeyondItsLimit(t *testing.T) {
 	var group OutputGroup
 	for _, name := range []string{"a", "b"} {
-		w := group.Writer(name)
+		w := group.MachineWriter(name)
 		io.WriteString(w, strings.Repeat("x", maxGrouped)+name)
 		w.Flush()
 	}
@@ -81,9 +81,9 @@ func TestGroupComparesOutputBeyondItsLimit(t *testing.T) {
 
 func TestProgressLineNamesMachinesThatRun(t *testing.T) {
 	terminal := &wideTerminal{}
-	selection := Spec{StreamsOutput: true, OutputEnds: true}.ListSelection()
+	selection := CommandSpec{StreamsOutput: true, OutputIsFinite: true}.NewListSelection()
 	selection.Parallel = 1
-	selection.Each(t.Context(), callOn(terminal), machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{}, nil }, nil)
+	selection.RunEach(t.Context(), callOn(terminal), machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{}, nil }, nil)
 	if !strings.Contains(terminal.String(), "2 of 3, waiting for box-2") {
 		t.Errorf("got %q", terminal.String())
 	}
@@ -97,15 +97,15 @@ func callOn(terminal io.Writer) *factory.Call {
 	return factory.CallOf(&command.Call{
 		Stdout:  command.NewText(terminal),
 		Stderr:  command.NewText(terminal),
-		Signals: command.OS().Signals,
+		Signals: command.OS().RelaySignals,
 		Getenv:  func(string) string { return "" },
 	})
 }
 
 func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
 	u := &use{machines: machines(3), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
-		o.Cause.Message = "no such program"
-		return Outcome{Exit: 127}, nil
+		o.ExitCause.Message = "no such program"
+		return Outcome{ExitCode: 127}, nil
 	}}
 	synctest.Test(t, func(t *testing.T) {
 		if _, errOut, _ := u.run(t, "--all"); !strings.HasPrefix(errOut, "box-[0-2] (3): no such program (exit status 127)\n") {
@@ -115,7 +115,7 @@ func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
 }
 
 func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
-	u := &use{spec: Spec{OutputEnds: true}, machines: machines(2)}
+	u := &use{spec: CommandSpec{OutputIsFinite: true}, machines: machines(2)}
 	u.do = func(_ context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-1" {
 			u.cancel()
@@ -133,9 +133,9 @@ func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
 
 func TestHintWithAllMachinesIsOneCause(t *testing.T) {
 	messages := 0
-	causes := FailurePrinter{args: []string{"a", "b", "c"}, Print: func([]byte) { messages++ }}
-	for _, name := range causes.args {
-		causes.Add(Failure{Label: name, Message: "deferred", Hint: "fleet sessions " + name + "\nfleet update a b c --now"})
+	causes := FailurePrinter{commandArgs: []string{"a", "b", "c"}, Print: func([]byte) { messages++ }}
+	for _, name := range causes.commandArgs {
+		causes.Add(Failure{MachineLabel: name, Message: "deferred", Hint: "fleet sessions " + name + "\nfleet update a b c --now"})
 	}
 	causes.Flush()
 	if messages != 1 {

@@ -38,20 +38,20 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var shown screen
 			c := &command.Call{Stdout: command.NewText(&shown), Stderr: command.NewText(&shown), Getenv: func(string) string { return "" }}
-			r := NewReport(factory.CallOf(c), machines(1), Layout{StreamsOutput: true, LiveCount: true, RedundantLines: regexp.MustCompile(`^note\n$`)})
-			one, _ := r.MachineCall(0)
-			r.SetCount("N")
+			r := NewReporter(factory.CallOf(c), machines(1), Layout{StreamsOutput: true, ShowProgress: true, RedundantStderrLines: regexp.MustCompile(`^note\n$`)})
+			one, _ := r.NewMachineCall(0)
+			r.SetProgress("N")
 
 			for _, text := range test.writes {
-				to := one.Out
+				to := one.RawOut
 				text, isErr := strings.CutPrefix(text, "2>")
 				if isErr {
-					to = one.Err
+					to = one.RawErr
 				}
 				io.WriteString(to, text)
 			}
 
-			r.SetCount("M")
+			r.SetProgress("M")
 			r.Flush()
 			if got := strings.ReplaceAll(shown.String(), "\r\x1b[K", "<"); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
@@ -70,8 +70,8 @@ func TestOutputWaitsForAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown screen
 		answered := make(question)
-		c := &console{call: &command.Call{Stderr: command.NewText(&shown)}, showsCount: true, promptLock: answered}
-		go c.SetCount("N")
+		c := &console{call: &command.Call{Stderr: command.NewText(&shown)}, showsProgress: true, promptLock: answered}
+		go c.SetProgress("N")
 		go io.WriteString(c.stderr(), "failed\n")
 		synctest.Wait()
 		if shown.Len() > 0 {

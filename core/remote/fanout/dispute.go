@@ -13,15 +13,15 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// FindUndisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
-func FindUndisputed(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
+// FindUndisputedMachine is like lookup.AtPlane with abbreviations, but refuses a name that a link uses for another machine.
+func FindUndisputedMachine(ctx context.Context, c *factory.Call, client *planeclient.Client, word string) (wire.Machine, error) {
 	m, err := lookup.AtPlane(ctx, client, word, false)
 	if err != nil {
 		return m, err
 	}
 
 	if m.Name != word {
-		NoteFullName(c.Call, word, lookup.Machine{ID: m.ID, Name: m.Name})
+		PrintPrefixMatch(c.Call, word, lookup.Machine{ID: m.ID, Name: m.Name})
 		return m, nil
 	}
 
@@ -39,8 +39,8 @@ func FindUndisputed(ctx context.Context, c *factory.Call, client *planeclient.Cl
 	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
 }
 
-// checkRecordedDispute is CheckLinkName for a command that does not need the plane.
-func checkRecordedDispute(ctx context.Context, c *factory.Call, l localstate.Link) error {
+// checkRecordedNameDispute is lookup.CheckLinkName for a command that does not need the plane.
+func checkRecordedNameDispute(ctx context.Context, c *factory.Call, l localstate.Link) error {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func checkRecordedDispute(ctx context.Context, c *factory.Call, l localstate.Lin
 		return nil
 	}
 
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return dispute
 	}
@@ -59,46 +59,46 @@ func checkRecordedDispute(ctx context.Context, c *factory.Call, l localstate.Lin
 	return lookup.CheckLinkName(ctx, p, client, l)
 }
 
-// NameCheck finds disputed names in a list of the plane's machines.
-type NameCheck struct {
-	plane         *localstate.Plane
-	idByName      map[string]string // machine lookup.IDs by the names of their links
-	nameByID      map[string]string // the names of links by machine ID
-	renamed       map[string]bool   // link names whose machine has another name at the plane
-	rivalIDByName map[string]string // by link name, the ID of another machine that has this name at the plane
+// NameDisputeCheck finds disputed names in a list of the plane's machines.
+type NameDisputeCheck struct {
+	planeState     *localstate.Plane
+	idByLinkName   map[string]string // machine IDs by the names of their links
+	linkNameByID   map[string]string // the names of links by machine ID
+	renamedAtPlane map[string]bool   // link names whose machine has another name at the plane
+	rivalIDByName  map[string]string // by link name, the ID of another machine that has this name at the plane
 }
 
-// NewNameCheck returns a NameCheck for the plane's links.
-func NewNameCheck(p *localstate.Plane) *NameCheck {
-	n := &NameCheck{plane: p, idByName: map[string]string{}, nameByID: map[string]string{}, renamed: map[string]bool{}, rivalIDByName: map[string]string{}}
+// NewNameDisputeCheck returns a NameDisputeCheck for the plane's links.
+func NewNameDisputeCheck(p *localstate.Plane) *NameDisputeCheck {
+	n := &NameDisputeCheck{planeState: p, idByLinkName: map[string]string{}, linkNameByID: map[string]string{}, renamedAtPlane: map[string]bool{}, rivalIDByName: map[string]string{}}
 	links, _ := p.Links().All() // unreadable links lead no command anywhere
 	for _, l := range links {
-		n.idByName[l.Name] = l.Machine
-		n.nameByID[l.Machine] = l.Name
+		n.idByLinkName[l.MachineName] = l.MachineID
+		n.linkNameByID[l.MachineID] = l.MachineName
 	}
 	return n
 }
 
-// Observe compares one machine of the list with the links.
-func (n *NameCheck) Observe(m *wire.Machine) {
-	if name := n.nameByID[m.ID]; name != "" && name != m.Name {
-		n.renamed[name] = true
+// CompareWithLinks compares one machine of the list with the links.
+func (n *NameDisputeCheck) CompareWithLinks(m *wire.Machine) {
+	if name := n.linkNameByID[m.ID]; name != "" && name != m.Name {
+		n.renamedAtPlane[name] = true
 	}
-	if id := n.idByName[m.Name]; id != "" && id != m.ID {
+	if id := n.idByLinkName[m.Name]; id != "" && id != m.ID {
 		n.rivalIDByName[m.Name] = m.ID
 	}
 }
 
-// Report records the disputes that Observe has found, and names them.
-func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
+// SaveAndPrintDisputes records the disputes that CompareWithLinks has found, and names them.
+func (n *NameDisputeCheck) SaveAndPrintDisputes(ctx context.Context, c *command.Call) {
 	found := map[string]localstate.Dispute{}
-	for _, name := range slices.Sorted(maps.Keys(n.renamed)) {
+	for _, name := range slices.Sorted(maps.Keys(n.renamedAtPlane)) {
 		if other := n.rivalIDByName[name]; other != "" {
-			found[name] = localstate.Dispute{Linked: n.idByName[name], AtPlane: other}
-			c.Notef("fleet: the name %s refers to machine %s at the plane, but to machine %s on this workstation", name, other, n.idByName[name])
+			found[name] = localstate.Dispute{Linked: n.idByLinkName[name], AtPlane: other}
+			c.Notef("fleet: the name %s refers to machine %s at the plane, but to machine %s on this workstation", name, other, n.idByLinkName[name])
 		}
 	}
 	if len(found) > 0 {
-		n.plane.Links().SetDisputes(ctx, found) // the list is right, even if the state is read-only
+		n.planeState.Links().SetDisputes(ctx, found) // the list is right, even if the state is read-only
 	}
 }

@@ -21,57 +21,57 @@ type Success struct {
 	Outcome
 }
 
-// Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
+// RunEach calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
-func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
-	if s.Spec.ChangesTeam {
+func (s *Selection) RunEach(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
+	if s.Spec.QueuesTeamChanges {
 		c.AtEnd(c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)) // a closed output must not prevent the signature
 	}
 
 	if s.DryRun && !s.Spec.HandlesDryRun {
-		do, table = s.dryRun, nil
+		do, table = s.dryRunOutcome, nil
 	}
-	if !s.IsList() {
+	if !s.PrintsList() {
 		return s.runSingle(ctx, c, machines[0], do)
 	}
-	return s.runList(WithSelected(ctx, machines), c, machines, do, table)
+	return s.runMany(WithSelectedMachines(ctx, machines), c, machines, do, table)
 }
 
-type selectedKey struct{}
+type selectedMachinesKey struct{}
 
-// WithSelected returns a context for which SelectedMachines returns the machines.
-func WithSelected(ctx context.Context, machines []lookup.Machine) context.Context {
-	return context.WithValue(ctx, selectedKey{}, machines)
+// WithSelectedMachines returns a context for which SelectedMachines returns the machines.
+func WithSelectedMachines(ctx context.Context, machines []lookup.Machine) context.Context {
+	return context.WithValue(ctx, selectedMachinesKey{}, machines)
 }
 
-// SelectedMachines returns the list of machines for which Each has called a MachineFunc with ctx. It is nil for a single machine.
+// SelectedMachines returns the list of machines for which RunEach has called a MachineFunc with ctx. It is nil for a single machine.
 func SelectedMachines(ctx context.Context) []lookup.Machine {
-	machines, _ := ctx.Value(selectedKey{}).([]lookup.Machine)
+	machines, _ := ctx.Value(selectedMachinesKey{}).([]lookup.Machine)
 	return machines
 }
 
-// EachHost is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
+// RunEachHost is like RunEach, but for hosts that may not have an agent yet. If standard output is not a terminal, the
 // output format defaults to JSON Lines.
-func (s Spec) EachHost(ctx context.Context, c *command.Call, pace Pace, machines []lookup.Machine, do MachineFunc) error {
+func (s CommandSpec) RunEachHost(ctx context.Context, c *command.Call, pace Pace, machines []lookup.Machine, do MachineFunc) error {
 	if err := pace.check(false); err != nil {
 		return err
 	}
-	sel := &Selection{Pace: pace, Spec: s, isList: true, strict: c.Strict, Quiet: s.Quiet}
+	sel := &Selection{Pace: pace, Spec: s, printsList: true, strict: c.Strict, Quiet: s.Quiet}
 	if s.Quiet {
-		return sel.Each(ctx, factory.CallOf(c), machines, do, func([]Success) error { return nil })
+		return sel.RunEach(ctx, factory.CallOf(c), machines, do, func([]Success) error { return nil })
 	}
 
 	call := *c
 	call.JSONLines = c.JSONLines || (!c.JSON && !command.IsTerminal(c.Stdout))
-	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)
+	return sel.RunEach(ctx, factory.CallOf(&call), machines, do, nil)
 }
 
-// dryRun is the MachineFunc for a dry run. It describes the action without connecting.
-func (s *Selection) dryRun(_ context.Context, o *MachineCall) (Outcome, error) {
-	if s.Spec.NeedsLink && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
-		return Outcome{}, NoDestinationError(o.Call, o.Machine)
+// dryRunOutcome is the MachineFunc for a dry run. It describes the action without connecting.
+func (s *Selection) dryRunOutcome(_ context.Context, o *MachineCall) (Outcome, error) {
+	if s.Spec.NeedsSSHLink && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
+		return Outcome{}, NoSSHDestinationError(o.Call, o.Machine)
 	}
-	description := "would " + s.Spec.Verb
+	description := "would " + s.Spec.DryRunVerb
 	return Outcome{Description: description, PrintText: func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", o.DisplayName(), description)
 		return err
@@ -92,10 +92,10 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 	streams := s.Spec.StreamsOutput && c.JSONLines
 	if streams {
 		out, errOut := &lineBuffer{
-			render: jsonRenderer(m, wire.StreamStdout, c.Strict),
-			out:    c.Stdout.Raw(),
-		}, &lineBuffer{render: jsonRenderer(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
-		o.Out, o.Err = out, errOut
+			renderLine: jsonRenderer(m, wire.StreamStdout, c.Strict),
+			out:        c.Stdout.Raw(),
+		}, &lineBuffer{renderLine: jsonRenderer(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
+		o.RawOut, o.RawErr = out, errOut
 		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
 
@@ -113,9 +113,9 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 	switch {
 	case streams:
 		printed = c.PrintJSON(res)
-	case c.WantsJSON() && what.Document != nil:
+	case c.WantsJSON() && what.JSONDocument != nil:
 		printed = c.PrintJSON(res.Document)
-	case err != nil || what.Exit != 0 || what.Printed:
+	case err != nil || what.ExitCode != 0 || what.AlreadyPrinted:
 	case c.WantsJSON():
 		printed = c.PrintJSON(resultDoc{wire.SchemaResult, res})
 	case what.PrintText != nil:
@@ -126,13 +126,13 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 
 	switch {
 	case errors.Is(printed, syscall.EPIPE) && err == nil:
-		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+		return &command.SilentExit{Status: 128 + int(syscall.SIGPIPE)}
 	case printed != nil:
 		return printed
 	case err != nil:
 		return err
-	case what.Exit != 0:
-		return &command.Exit{Status: what.Exit}
+	case what.ExitCode != 0:
+		return &command.SilentExit{Status: what.ExitCode}
 	}
 
 	return nil
@@ -140,29 +140,29 @@ func (s *Selection) runSingle(ctx context.Context, c *factory.Call, m lookup.Mac
 
 // resultOf returns the result of the work on one machine.
 func (s *Selection) resultOf(what Outcome, err error) Result {
-	if f := fault.Of(err); f != nil && s.Spec.FailureExit != 0 {
-		f.Exit = command.ReplaceExit(f.Exit, s.Spec.FailureExit, s.strict)
+	if f := fault.Of(err); f != nil && s.Spec.FailureExitCode != 0 {
+		f.ExitStatus = command.ApplyFailureExit(f.ExitStatus, s.Spec.FailureExitCode, s.strict)
 		err = f
 	}
-	if s.DryRun && err == nil && what.Exit == 0 {
-		what.Status = wire.StatusDryRun
+	if s.DryRun && err == nil && what.ExitCode == 0 {
+		what.JSONStatus = wire.StatusDryRun
 	}
 	return Result{Outcome: what, Err: err}
 }
 
-// runList is Each for a list of machines.
-func (s *Selection) runList(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
-	if s.Spec.StreamsOutput && s.Spec.OutputEnds { // other commands run no sessions, so a hangup terminates them
+// runMany is RunEach for a list of machines.
+func (s *Selection) runMany(ctx context.Context, c *factory.Call, machines []lookup.Machine, do MachineFunc, table func([]Success) error) error {
+	if s.Spec.StreamsOutput && s.Spec.OutputIsFinite { // other commands run no sessions, so a hangup terminates them
 		var stop func()
 		ctx, stop = cancelOnSignal(ctx, c.Call)
 		defer stop()
 	}
 
 	layout := Layout{
-		Prefixed:      true,
-		Group:         s.Group,
-		StreamsOutput: s.Spec.StreamsOutput && (!c.JSON || s.Spec.OutputEnds),
-		LiveCount:     !s.Spec.StreamsOutput || s.Spec.OutputEnds,
+		PrefixLines:   true,
+		GroupOutput:   s.GroupOutput,
+		StreamsOutput: s.Spec.StreamsOutput && (!c.JSON || s.Spec.OutputIsFinite),
+		ShowProgress:  !s.Spec.StreamsOutput || s.Spec.OutputIsFinite,
 		SuccessStyle:  SuccessesSorted,
 	}
 
@@ -174,7 +174,7 @@ func (s *Selection) runList(ctx context.Context, c *factory.Call, machines []loo
 		layout.SuccessStyle = SuccessesOnArrival
 	}
 
-	report := NewReport(c, machines, layout)
+	report := NewReporter(c, machines, layout)
 	r := s.newRun(report, do)
 	switch {
 	case s.DryRun:
@@ -183,8 +183,8 @@ func (s *Selection) runList(ctx context.Context, c *factory.Call, machines []loo
 		r.pacer.Parallel = noLimit
 	}
 
-	r.run(ctx, startOrder(machines))
-	err := report.Finish(SummaryOptions{PrintText: func(c *command.Call, unfinished Unfinished) error {
+	r.run(ctx, indexesRelayedLast(machines))
+	err := report.PrintSummary(SummaryOptions{PrintText: func(c *command.Call, unfinished UnsuccessfulMachines) error {
 		if table != nil {
 			if err := table(report.successes()); err != nil {
 				return err
@@ -196,23 +196,23 @@ func (s *Selection) runList(ctx context.Context, c *factory.Call, machines []loo
 
 	switch sum := report.Counts(); {
 	case errors.Is(err, syscall.EPIPE): // the reader has closed the pipe, as head(1) does
-		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+		return &command.SilentExit{Status: 128 + int(syscall.SIGPIPE)}
 	case err != nil:
 		return err
 	case ctx.Err() != nil && sum.OK < len(machines):
 		return ctx.Err()
 	case sum.Failed > 0 && !slices.ContainsFunc(report.Results(), s.isPartialFailure):
-		return &command.Exit{Status: fault.NotYet}
+		return &command.SilentExit{Status: fault.NotYet}
 	case sum.Failed > 0:
-		return &command.Exit{Status: fault.Partial}
+		return &command.SilentExit{Status: fault.Partial}
 	}
 
 	return nil
 }
 
-// startOrder returns the indexes of the machines in the order in which they start. Relayed machines come last, because
+// indexesRelayedLast returns the indexes of the machines in the order in which they start. Relayed machines come last, because
 // each occupies a slot of --parallel while it waits for its check-in.
-func startOrder(machines []lookup.Machine) []int {
+func indexesRelayedLast(machines []lookup.Machine) []int {
 	var first, last []int
 	for i, m := range machines {
 		if m.Relayed {
@@ -239,13 +239,13 @@ func (s *Selection) isPartialFailure(r wire.Result) bool {
 }
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.
-func (s *Selection) printSummary(c *command.Call, unfinished Unfinished, machines int) {
+func (s *Selection) printSummary(c *command.Call, unfinished UnsuccessfulMachines, machines int) {
 	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(unfinished.Failed)+len(unfinished.NotBegun) == 0 {
 		return
 	}
 
-	unfinished.PrintFailed(c)
-	s.suggestRetry(c, unfinished)
+	unfinished.PrintFailedAndNotBegun(c)
+	s.printRetryHint(c, unfinished)
 	text := unfinished.CountsText
 	if s.Spec.SummaryPrefix != "" {
 		text = s.Spec.SummaryPrefix + ": " + text
@@ -260,16 +260,16 @@ func (s *Selection) printSummary(c *command.Call, unfinished Unfinished, machine
 	c.Notef("%s", text)
 }
 
-// EachReachable calls do() for the machines of a report that SSH reaches, and paces them as the plane paces a batch.
+// RunEachReachable calls do() for the machines of a report that SSH reaches, and paces them as the plane paces a batch.
 // "order" has the indexes of the machines, in the sequence in which they start.
 //
 // It returns the machines that have no link, or for which do() has failed with fault.Unreachable. They have no result
 // yet. If failures have ended the command, it reports them as not begun instead. It also returns how many failures count
 // toward --max-failed.
-func (s *Selection) EachReachable(ctx context.Context, report *Report, order []int, do MachineFunc) (unreached []int, failures int) {
+func (s *Selection) RunEachReachable(ctx context.Context, report *Reporter, order []int, do MachineFunc) (unreached []int, failures int) {
 	r := s.newRun(report, do)
 	r.pacer.rampsUp = !s.ParallelGiven
 	r.returnsUnreached = true
 	r.run(ctx, order)
-	return r.unreached, r.pacer.failed
+	return r.unreachedIndexes, r.pacer.failed
 }

@@ -39,23 +39,23 @@ import (
 // DefaultParallel is the default value for --parallel.
 const DefaultParallel = 16
 
-// Spec describes how a person selects machines for a command, and how the command runs on them.
-type Spec struct {
-	// Verb is the verb that a dry run prints, such as "stop".
-	Verb string
+// CommandSpec describes how a person selects machines for a command, and how the command runs on them.
+type CommandSpec struct {
+	// DryRunVerb is the verb that a dry run prints, such as "stop".
+	DryRunVerb string
 	// ReadOnly means that the command changes nothing.
 	ReadOnly bool
-	// IsAction means that the command does something each time that it runs, unlike one that lists or converges on a state.
+	// NeedsMatchIfStrict means that the command does something each time that it runs, unlike one that lists or converges on a state.
 	// In strict mode, it then fails if no machine is selected. WaitsForMachines implies it.
-	IsAction bool
+	NeedsMatchIfStrict bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
 	// IsTrailingArg, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.TrailingArgs.
 	IsTrailingArg func(arg string) bool
-	// NeedsLink means that the command needs a link to the machine.
-	NeedsLink bool
-	// NeedsPlane means that the command must miss no machine, so it does not select from the links while the plane is down.
-	NeedsPlane bool
+	// NeedsSSHLink means that the command needs a link to the machine.
+	NeedsSSHLink bool
+	// NoOfflineSelection means that the command must miss no machine, so it does not select from the links while the plane is down.
+	NoOfflineSelection bool
 	// LoginOptional means that the command selects from the links if the login has expired.
 	LoginOptional bool
 	// RelaysSmallSelection means that in a terminal, the command reaches a small selection exactly as it reaches one machine.
@@ -70,28 +70,28 @@ type Spec struct {
 	// fault.Partial, if nothing has failed but the wait.
 	WaitsForMachines bool
 	// PacedByPlane means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
-	// itself, and Each applies neither. A paced command must set StartsAllAtOnce.
+	// itself, and RunEach applies neither. A paced command must set StartsAllAtOnce.
 	PacedByPlane bool
 	// StreamsOutput means that the output of a machine is printed as it arrives.
 	StreamsOutput bool
-	// OutputEnds means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
-	OutputEnds bool
+	// OutputIsFinite means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
+	OutputIsFinite bool
 	// SummaryPrefix, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
 	SummaryPrefix string
-	// HandlesDryRun means that the command implements --dry-run itself. Each and EachHost then call the MachineFunc in a
+	// HandlesDryRun means that the command implements --dry-run itself. Each and RunEachHost then call the MachineFunc in a
 	// dry run too, and that function must not change anything.
 	HandlesDryRun bool
-	// IsNotAttempted, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
+	// IsNotAttemptedError, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
 	// failed, but is not a canary, and does not count toward --max-failed.
-	IsNotAttempted func(error) bool
-	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
-	FailureExit int
-	// ChangesTeam means that the work queues changes for the team, which are signed when the command ends. A reader that
+	IsNotAttemptedError func(error) bool
+	// FailureExitCode, if not 0, replaces the exit code of failures, as in command.Command.
+	FailureExitCode int
+	// QueuesTeamChanges means that the work queues changes for the team, which are signed when the command ends. A reader that
 	// closes the output, as head(1) does, then stops the work without killing the command.
-	ChangesTeam bool
-	// IgnoresClosedOutput, with ChangesTeam, continues the work on all machines after the output is closed.
+	QueuesTeamChanges bool
+	// IgnoresClosedOutput, with QueuesTeamChanges, continues the work on all machines after the output is closed.
 	IgnoresClosedOutput bool
-	// Quiet makes EachHost print only failures, unless the user asked for JSON.
+	// Quiet makes RunEachHost print only failures, unless the user asked for JSON.
 	Quiet bool
 }
 
@@ -100,13 +100,13 @@ type Spec struct {
 type MachineCall struct {
 	lookup.Machine
 	*factory.Call
-	// Out and Err receive the machine's output. They do not escape control characters.
-	Out, Err io.Writer
-	// Cause takes the reason for an Outcome.Exit other than 0, so that machines with the same reason share one message.
+	// RawOut and RawErr receive the machine's output. They do not escape control characters.
+	RawOut, RawErr io.Writer
+	// ExitCause takes the reason for an Outcome.ExitCode other than 0, so that machines with the same reason share one message.
 	// If it is nil, nothing gathers messages, and the command prints the reason itself.
-	Cause *ExitCause
-	// LostBytes counts the gaps in an order's output. The goroutine that writes to Out and Err adds to it.
-	LostBytes int64
+	ExitCause *ExitCause
+	// LostOutputBytes counts the gaps in an order's output. The goroutine that writes to RawOut and RawErr adds to it.
+	LostOutputBytes int64
 	// StdoutBytes likewise counts an order's standard output. StdoutComplete means that the machine has confirmed that count.
 	StdoutBytes    int64
 	StdoutComplete bool
@@ -119,25 +119,25 @@ type ExitCause struct {
 
 // NewMachineCall returns the per-machine state for a command that runs on only one machine.
 func NewMachineCall(c *factory.Call, m lookup.Machine) *MachineCall {
-	return &MachineCall{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
+	return &MachineCall{Machine: m, Call: c, RawOut: c.Stdout.Raw(), RawErr: c.Stderr.Raw()}
 }
 
 // Outcome is the result of the work on one machine.
 type Outcome struct {
-	Document    any    // what --json prints for one machine
-	Description string // the result as text, such as "stopped"
-	// Exit is the exit code of a remote command. A non-zero value marks the result as failed.
-	Exit int
-	// Status is the "status" field of the JSON result. Only some commands set it.
-	Status string
+	JSONDocument any    // what --json prints for one machine
+	Description  string // the result as text, such as "stopped"
+	// ExitCode is the exit code of a remote command. A non-zero value marks the result as failed.
+	ExitCode int
+	// JSONStatus is the "status" field of the JSON result. Only some commands set it.
+	JSONStatus string
 	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
 	// OutputMissing is the "output_missing" field of the JSON result.
 	OutputMissing *wire.MissingOutput
-	// Machine identifies the machine if its ID only became known during the command, as in an install.
-	Machine *lookup.Machine
-	// Printed means that the MachineFunc has already printed the result.
-	Printed bool
+	// DiscoveredMachine identifies the machine if its ID only became known during the command, as in an install.
+	DiscoveredMachine *lookup.Machine
+	// AlreadyPrinted means that the MachineFunc has already printed the result.
+	AlreadyPrinted bool
 	// PrintText prints the result of a single machine as text. If it is nil, fleet prints the name and Description on
 	// standard error.
 	PrintText func(c *command.Call) error
@@ -146,14 +146,14 @@ type Outcome struct {
 // MachineFunc performs the command on one machine.
 type MachineFunc func(ctx context.Context, o *MachineCall) (Outcome, error)
 
-// ExitOutcome converts the result of a command that has printed its output, including its exit code, to a
+// OutcomeFromExitError converts the result of a command that has printed its output, including its exit code, to a
 // fanout.Outcome.
-func ExitOutcome(err error) (Outcome, error) {
-	var exit *command.Exit
+func OutcomeFromExitError(err error) (Outcome, error) {
+	var exit *command.SilentExit
 	if errors.As(err, &exit) {
-		return Outcome{Exit: exit.Status, Printed: true}, nil
+		return Outcome{ExitCode: exit.Status, AlreadyPrinted: true}, nil
 	}
-	return Outcome{Printed: true}, err
+	return Outcome{AlreadyPrinted: true}, err
 }
 
 // TextOutcome returns an outcome that is printed in the same form for one machine as for many.

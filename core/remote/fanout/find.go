@@ -16,72 +16,72 @@ import (
 // FindFunc resolves a MACHINE argument to a machine.
 type FindFunc func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error)
 
-// FindLinked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
-// has priority over a prefix match. If the plane does not answer, FindLinked refuses a prefix match, because the argument
+// ResolveMachine resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
+// has priority over a prefix match. If the plane does not answer, ResolveMachine refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
-func FindLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	m, err := resolveLinked(ctx, c, word)
+func ResolveMachine(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	m, err := resolveFromLinksOrPlane(ctx, c, word)
 	if err == nil {
-		NoteFullName(c.Call, word, m)
+		PrintPrefixMatch(c.Call, word, m)
 	}
 	return m, err
 }
 
-// NoteFullName names the machine that a prefix stands for, before the command acts on it.
-func NoteFullName(c *command.Call, word string, m lookup.Machine) {
+// PrintPrefixMatch names the machine that a prefix stands for, before the command acts on it.
+func PrintPrefixMatch(c *command.Call, word string, m lookup.Machine) {
 	if word != m.Name && word != m.ID {
 		c.Notef("fleet: %s matches %s", word, m.DisplayName())
 	}
 }
 
-func resolveLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	p, stored, err := fetchUnlessLinked(c.Factory, word)
+func resolveFromLinksOrPlane(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, stored, err := findStoredOrFetchTeam(c.Factory, word)
 	switch {
 	case err != nil:
 		return lookup.Machine{}, err
 	case stored.Link != nil && stored.ID == word:
 		return stored, nil
 	case stored.Link != nil:
-		return stored, checkRecordedDispute(ctx, c, *stored.Link)
+		return stored, checkRecordedNameDispute(ctx, c, *stored.Link)
 	}
 
 	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
 	begins := found || several != nil
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		if begins {
 			return lookup.Machine{}, unverifiedPrefixError(word, l, several, err)
 		}
-		return lookup.Machine{}, unlinkedError(word, p, err)
+		return lookup.Machine{}, noLinkLookupError(word, p, err)
 	}
 
 	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
-		return machineFromRecord(p, word, m)
+		return machineWithLocalLink(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case errors.Is(err, lookup.ErrNameRetired):
 		return lookup.Machine{}, err
-	case several != nil && f.Exit == fault.NotFound:
+	case several != nil && f.ExitStatus == fault.NotFound:
 		return lookup.Machine{}, several
-	case found && f.Exit == fault.NotFound:
+	case found && f.ExitStatus == fault.NotFound:
 		return lookup.FromLink(l), nil
 	case begins:
 		return lookup.Machine{}, unverifiedPrefixError(word, l, several, err)
-	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
+	case f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage:
 		return lookup.Machine{}, err
 	}
 
-	return lookup.Machine{}, unlinkedError(word, p, err)
+	return lookup.Machine{}, noLinkLookupError(word, p, err)
 }
 
-// unlinkedError returns the error for a name that matches no link and could not be looked up at the plane.
-func unlinkedError(word string, p *localstate.Plane, err error) error {
+// noLinkLookupError returns the error for a name that matches no link and could not be looked up at the plane.
+func noLinkLookupError(word string, p *localstate.Plane, err error) error {
 	links, _ := p.Links().All() // the caller has read them
 	names := make([]string, len(links))
 	for i, l := range links {
-		names[i] = l.Name
+		names[i] = l.MachineName
 	}
 	f := fault.Of(err)
 	f = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
@@ -95,14 +95,14 @@ func unverifiedPrefixError(word string, l localstate.Link, several, err error) e
 		return several
 	}
 	f := fault.Of(err)
-	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
+	return fault.New(f.ExitStatus, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
 		word, lookup.FromLink(l).DisplayName(), f.Msg).WithHint("use the full name: %s", lookup.FromLink(l).DisplayName())
 }
 
-// FindLinkedExactly is like FindLinked, but for commands that cannot be undone. It requires a full name or ID. Names are
+// ResolveMachineExactly is like ResolveMachine, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
-func FindLinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	p, stored, err := fetchUnlessLinked(c.Factory, word)
+func ResolveMachineExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	p, stored, err := findStoredOrFetchTeam(c.Factory, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
@@ -112,12 +112,12 @@ func FindLinkedExactly(ctx context.Context, c *factory.Call, word string) (looku
 		return stored, nil
 	}
 
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		if found {
 			return lookup.Machine{}, err
 		}
-		return lookup.Machine{}, unlinkedError(word, p, err)
+		return lookup.Machine{}, noLinkLookupError(word, p, err)
 	}
 
 	m, err := lookup.AtPlane(ctx, client, word, true)
@@ -127,26 +127,26 @@ func FindLinkedExactly(ctx context.Context, c *factory.Call, word string) (looku
 		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous",
 			"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", word, m.ID, stored.ID).
 			WithHint("use the ID")
-	case found && (err == nil || f.Exit == fault.NotFound):
+	case found && (err == nil || f.ExitStatus == fault.NotFound):
 		return stored, nil
 	case found:
 		return lookup.Machine{}, err
 	case err == nil:
-		return machineFromRecord(p, word, m)
+		return machineWithLocalLink(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
 		return lookup.Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
-	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
+	case f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage:
 		return lookup.Machine{}, err
 	}
 
-	return lookup.Machine{}, unlinkedError(word, p, err)
+	return lookup.Machine{}, noLinkLookupError(word, p, err)
 }
 
-// machineFromRecord combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
+// machineWithLocalLink combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func machineFromRecord(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
+func machineWithLocalLink(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
 	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
@@ -155,13 +155,13 @@ func machineFromRecord(p *localstate.Plane, word string, m wire.Machine) (lookup
 	return out, nil
 }
 
-// fetchUnlessLinked is like Factory.FindStoredMachine. If the machine has no link, it asks the depot whether a colleague has
+// findStoredOrFetchTeam is like Factory.FindStoredMachine. If the machine has no link, it asks the depot whether a colleague has
 // made one.
-func fetchUnlessLinked(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
+func findStoredOrFetchTeam(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
 	p, m, err := f.FindStoredMachine(word)
 	if p == nil || m.Link != nil || !p.Team().Mode().InDepot() {
 		return p, m, err
 	}
-	f.FetchTeam()
+	f.FetchTeamOnce()
 	return f.FindStoredMachine(word)
 }

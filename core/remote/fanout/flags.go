@@ -18,25 +18,25 @@ type Pace struct {
 	Parallel int
 	// MaxFailed is the number of failures after which the command starts on no further machine. 0 means no limit.
 	MaxFailed int
-	// Canary is the number of machines that must succeed before any other one starts. A failure among them ends the
+	// CanaryCount is the number of machines that must succeed before any other one starts. A failure among them ends the
 	// command.
-	Canary int
+	CanaryCount int
 	// ParallelGiven and MaxFailedGiven are true if the command line sets the flag. The configuration does not count.
 	ParallelGiven, MaxFailedGiven bool
-	// ParallelShare and CanaryShare are the values of the flags. They replace Parallel and Canary as soon as the number of
+	// ParallelFlag and CanaryFlag are the values of the flags. They replace Parallel and CanaryCount as soon as the number of
 	// machines is known.
-	ParallelShare, CanaryShare command.CountOrPercent
+	ParallelFlag, CanaryFlag command.CountOrPercent
 }
 
-// resolveShares turns the shares into numbers. Further calls change nothing.
-func (p *Pace) resolveShares(machines int) {
-	p.Parallel = cmp.Or(p.ParallelShare.Of(machines), p.Parallel)
-	p.Canary = cmp.Or(p.CanaryShare.Of(machines), p.Canary)
-	p.ParallelShare, p.CanaryShare = command.CountOrPercent{}, command.CountOrPercent{}
+// resolvePercentages turns the shares into numbers. Further calls change nothing.
+func (p *Pace) resolvePercentages(machines int) {
+	p.Parallel = cmp.Or(p.ParallelFlag.Of(machines), p.Parallel)
+	p.CanaryCount = cmp.Or(p.CanaryFlag.Of(machines), p.CanaryCount)
+	p.ParallelFlag, p.CanaryFlag = command.CountOrPercent{}, command.CountOrPercent{}
 }
 
 func (p Pace) check(allAtOnce bool) error {
-	if (!allAtOnce && cmp.Or(p.ParallelShare.N, p.Parallel) < 1) || p.MaxFailed < 0 {
+	if (!allAtOnce && cmp.Or(p.ParallelFlag.N, p.Parallel) < 1) || p.MaxFailed < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
 	}
 	return nil
@@ -46,7 +46,7 @@ func (p Pace) check(allAtOnce bool) error {
 type options struct {
 	all           bool
 	yes           bool
-	reachable     bool
+	onlyLinked    bool
 	ignoreMissing bool
 	Pace
 }
@@ -55,14 +55,14 @@ type options struct {
 const ManyMachinesTopic = "many machines"
 
 // Flags returns the flags of a command that can run on many machines. Parse reads them.
-func (s Spec) Flags() command.Flags {
-	return FilterFlags().With(s.flags(new(options))...).InHelpSection(ManyMachinesTopic)
+func (s CommandSpec) Flags() command.Flags {
+	return FilterFlags().With(s.nonFilterFlags(new(options))...).InHelpSection(ManyMachinesTopic)
 }
 
-func (s Spec) flags(o *options) command.Flags {
+func (s CommandSpec) nonFilterFlags(o *options) command.Flags {
 	flags := command.Flags{allFlag(&o.all)}
-	if s.NeedsLink {
-		flags = append(flags, command.Bool(&o.reachable, "reachable", "skip machines that have no link"))
+	if s.NeedsSSHLink {
+		flags = append(flags, command.Bool(&o.onlyLinked, "reachable", "skip machines that have no link"))
 	}
 
 	if s.Destructive {
@@ -77,24 +77,24 @@ func (s Spec) flags(o *options) command.Flags {
 		return flags
 	}
 	if s.StartsAllAtOnce {
-		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
+		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").TrackSetOutsideConfig(&o.MaxFailedGiven))
 	}
 
 	return append(flags,
-		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel,
-			"work on `N` machines at a time, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
-		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
+		command.NumberOrPercent(&o.ParallelFlag, "parallel", DefaultParallel,
+			"work on `N` machines at a time, or on N% of them").TrackSetOutsideConfig(&o.ParallelGiven),
+		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").TrackSetOutsideConfig(&o.MaxFailedGiven))
 }
 
-// IgnoreMissingFlag returns --ignore-missing, for a command that has no Spec. IgnoresMissing reads it.
+// IgnoreMissingFlag returns --ignore-missing, for a command that has no CommandSpec. HasIgnoreMissingFlag reads it.
 func IgnoreMissingFlag() command.Flags { return ignoreMissingFlag(new(bool)) }
 
 func ignoreMissingFlag(into *bool) command.Flags {
-	return command.Flags{command.Bool(into, "ignore-missing", "accept an empty selection, and labels that no machine has")}.InTopic()
+	return command.Flags{command.Bool(into, "ignore-missing", "accept an empty selection, and labels that no machine has")}.ListedInTopic()
 }
 
-// IgnoresMissing reports whether the command line has --ignore-missing.
-func IgnoresMissing(c *command.Call) (ignores bool) {
+// HasIgnoreMissingFlag reports whether the command line has --ignore-missing.
+func HasIgnoreMissingFlag(c *command.Call) (ignores bool) {
 	c.Bind(ignoreMissingFlag(&ignores))
 	return ignores
 }
@@ -114,26 +114,26 @@ func FilterFlags() command.Flags { return new(filterOptions).flags() }
 
 // filterOptions holds the values of FilterFlags.
 type filterOptions struct {
-	labels, facts, except                                        []string
+	labelSelectors, facts, except                                []string
 	owner, presence, lifecycle, readiness, blocker, agentVersion filterValue
-	accepting, acceptingSet                                      bool
+	accepting, acceptingGiven                                    bool
 }
 
 // filterValue is the value of a flag that must not be empty if it is set.
 type filterValue struct {
-	text string
-	set  bool
+	text  string
+	given bool
 }
 
 func (v *filterValue) flag(name, usage string) command.Flag {
-	return command.String(&v.text, name, "", usage).SetAnywhere(&v.set)
+	return command.String(&v.text, name, "", usage).TrackSet(&v.given)
 }
 
 // check rejects a value that is not one of the allowed words, if there are any. It also rejects an empty value, which
 // may come from an unset shell variable and would select every machine.
 func (v filterValue) check(name string, allowed ...string) error {
 	switch {
-	case !v.set:
+	case !v.given:
 	case allowed != nil && !slices.Contains(allowed, v.text):
 		return fault.Usagef("--%s must be one of %s, not %q", name, strings.Join(allowed, ", "), v.text)
 	case v.text == "":
@@ -143,7 +143,7 @@ func (v filterValue) check(name string, allowed ...string) error {
 }
 
 func (o *filterOptions) flags() command.Flags {
-	byLabels := command.Strings(&o.labels, "selector", "select by `LABELS`; more: fleet help selectors").Alias("l")
+	byLabels := command.Strings(&o.labelSelectors, "selector", "select by `LABELS`; more: fleet help selectors").Alias("l")
 	others := command.Flags{
 		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
 		command.Strings(&o.facts, "fact", "select by facts that machines report, `K=V` or K!=V"),
@@ -153,18 +153,18 @@ func (o *filterOptions) flags() command.Flags {
 		o.readiness.flag("readiness", "select by readiness `STATE`: ready, blocked or unknown"),
 		o.blocker.flag("blocker", "select by blocker `CODE`"),
 		o.agentVersion.flag("agent-version", "select by agent `VERSION`"),
-		command.Bool(&o.accepting, "accepting", "select the machines that accept work").SetAnywhere(&o.acceptingSet),
+		command.Bool(&o.accepting, "accepting", "select the machines that accept work").TrackSet(&o.acceptingGiven),
 	}
 
-	return append(command.Flags{byLabels}, others.InTopic()...)
+	return append(command.Flags{byLabels}, others.ListedInTopic()...)
 }
 
 // FilterFromFlags builds a machine filter from the flags that FilterFlags defines.
 func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 	var o filterOptions
 	c.Bind(o.flags())
-	selector := filterValue{text: strings.Join(o.labels, ","), set: len(o.labels) > 0} // repeated -l flags are combined with AND
-	facts := filterValue{text: strings.Join(o.facts, "\n"), set: len(o.facts) > 0}
+	selector := filterValue{text: strings.Join(o.labelSelectors, ","), given: len(o.labelSelectors) > 0} // repeated -l flags are combined with AND
+	facts := filterValue{text: strings.Join(o.facts, "\n"), given: len(o.facts) > 0}
 
 	f := wire.MachineFilter{
 		Facts:        facts.text,
@@ -177,7 +177,7 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 		AgentVersion: o.agentVersion.text,
 	}
 
-	if o.acceptingSet {
+	if o.acceptingGiven {
 		f.Accepting = &o.accepting
 	}
 
@@ -205,12 +205,12 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 
 	var except MachineArgs
 	for _, set := range o.except {
-		if err := except.add(set); err != nil {
+		if err := except.expandAndAdd(set); err != nil {
 			return f, fmt.Errorf("--except: %w", err)
 		}
 	}
 
-	f.Except = strings.Join(slices.Concat(except.Exact, except.Patterns), " ")
+	f.Except = strings.Join(slices.Concat(except.ExactNames, except.Patterns), " ")
 	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
 		return f, fault.Usagef("--fact: %s", err)
 	}
@@ -218,8 +218,8 @@ func FilterFromFlags(c *command.Call) (wire.MachineFilter, error) {
 	return f, nil
 }
 
-// WarnOfFactFilter warns a person who is about to change the machines that a filter selects by their facts (R44).
-func WarnOfFactFilter(c *command.Call, f wire.MachineFilter) {
+// WarnIfSelectingByFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
+func WarnIfSelectingByFacts(c *command.Call, f wire.MachineFilter) {
 	if f.Facts != "" {
 		c.Notef("this selection is based on facts, which machines report themselves and can fake; only users can set labels")
 	}

@@ -17,13 +17,13 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 )
 
-// GroupFlag returns --group.
-func GroupFlag(into *bool) command.Flag {
+// GroupOutputFlag returns --group.
+func GroupOutputFlag(into *bool) command.Flag {
 	return command.Bool(into, "group", "print each distinct output once, at the end, under the names of its machines")
 }
 
-// CheckGroup returns an error if --group cannot be used.
-func CheckGroup(c *command.Call, group bool) error {
+// CheckGroupFlag returns an error if --group cannot be used.
+func CheckGroupFlag(c *command.Call, group bool) error {
 	if group && c.WantsJSON() {
 		return fault.Usagef("cannot use --group with --json or --jsonl")
 	}
@@ -44,16 +44,16 @@ type OutputGroup struct {
 }
 
 type groupedOutput struct {
-	group  *OutputGroup
-	labels []string
-	digest hash.Hash
-	data   []byte
-	size   int64
+	group         *OutputGroup
+	machineLabels []string
+	digest        hash.Hash
+	keptData      []byte
+	totalBytes    int64
 }
 
-// Writer returns the stream of one machine. Its output counts after Flush.
-func (g *OutputGroup) Writer(label string) LineWriter {
-	return &groupedOutput{group: g, labels: []string{label}, digest: sha256.New()}
+// MachineWriter returns the stream of one machine. Its output counts after Flush.
+func (g *OutputGroup) MachineWriter(label string) LineWriter {
+	return &groupedOutput{group: g, machineLabels: []string{label}, digest: sha256.New()}
 }
 
 func (o *groupedOutput) Write(p []byte) (int, error) {
@@ -61,12 +61,12 @@ func (o *groupedOutput) Write(p []byte) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	o.digest.Write(p)
-	if o.size == int64(len(o.data)) { // the kept part has no gap
-		n := min(len(p), maxGrouped-len(o.data), maxGroupedTotal-g.keptBytes)
-		o.data = append(o.data, p[:n]...)
+	if o.totalBytes == int64(len(o.keptData)) { // the kept part has no gap
+		n := min(len(p), maxGrouped-len(o.keptData), maxGroupedTotal-g.keptBytes)
+		o.keptData = append(o.keptData, p[:n]...)
 		g.keptBytes += n
 	}
-	o.size += int64(len(p))
+	o.totalBytes += int64(len(p))
 	return len(p), nil
 }
 
@@ -77,10 +77,10 @@ func (o *groupedOutput) Flush() error {
 
 	key := [sha256.Size]byte(o.digest.Sum(nil))
 	switch same := g.outputByDigest[key]; {
-	case o.size == 0:
+	case o.totalBytes == 0:
 	case same != nil:
-		same.labels = append(same.labels, o.labels...)
-		g.keptBytes -= len(o.data)
+		same.machineLabels = append(same.machineLabels, o.machineLabels...)
+		g.keptBytes -= len(o.keptData)
 	case g.outputByDigest == nil:
 		g.outputByDigest = map[[sha256.Size]byte]*groupedOutput{key: o}
 	default:
@@ -99,25 +99,25 @@ func (g *OutputGroup) Print(w io.Writer, note string) error {
 
 	outputs := slices.Collect(maps.Values(g.outputByDigest))
 	for _, o := range outputs {
-		slices.SortFunc(o.labels, nameset.Compare)
+		slices.SortFunc(o.machineLabels, nameset.CompareNatural)
 	}
 
 	slices.SortFunc(outputs, func(a, b *groupedOutput) int {
-		return cmp.Or(cmp.Compare(len(b.labels), len(a.labels)), nameset.Compare(a.labels[0], b.labels[0]))
+		return cmp.Or(cmp.Compare(len(b.machineLabels), len(a.machineLabels)), nameset.CompareNatural(a.machineLabels[0], b.machineLabels[0]))
 	})
 
 	for _, o := range outputs {
-		names := strings.Join(nameset.Fold(o.labels), ",")
-		if len(o.labels) > 1 {
-			names += fmt.Sprintf(" (%d)", len(o.labels))
+		names := strings.Join(nameset.FoldIntoRanges(o.machineLabels), ",")
+		if len(o.machineLabels) > 1 {
+			names += fmt.Sprintf(" (%d)", len(o.machineLabels))
 		}
 
 		text := []byte(groupSeparator + names + note + "\n" + groupSeparator)
-		for line := range bytes.Lines(o.data) {
+		for line := range bytes.Lines(o.keptData) {
 			text = appendSanitized(text, line, "")
 		}
 
-		if missing := o.size - int64(len(o.data)); missing > 0 {
+		if missing := o.totalBytes - int64(len(o.keptData)); missing > 0 {
 			text = fmt.Appendf(text, "[%d more bytes; --group keeps at most 4 MiB of each output]\n", missing)
 		}
 		if _, err := w.Write(text); err != nil {

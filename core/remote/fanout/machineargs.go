@@ -22,20 +22,20 @@ const maxStdinBytes = 16 << 20
 
 // IsMachineSet reports whether an argument can stand for several machines.
 func IsMachineSet(word string) bool {
-	return word == stdinArg || (nameset.IsSet(word) && !strings.Contains(word, "="))
+	return word == stdinArg || (nameset.HasSetSyntax(word) && !strings.Contains(word, "="))
 }
 
 // NamesOneMachine reports whether the arguments name one machine, nothing else selects machines, and the result is not a list.
 func NamesOneMachine(c *command.Call) bool {
-	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGiven(SelectionFlags()) == "" && !c.AlwaysPrintsList()
+	return len(c.Args) == 1 && !IsMachineSet(c.Args[0]) && c.FirstGivenFlag(SelectionFlags()) == "" && !c.ListsSingleMachine()
 }
 
 // MachineArgs are MACHINE arguments, sorted by how they find machines.
 type MachineArgs struct {
-	Prefixes  []string // an ID, a name or a prefix
-	Exact     []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
-	Patterns  []string
-	FromStdin bool // standard input has more words
+	NamesOrPrefixes []string // an ID, a name or a prefix
+	ExactNames      []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
+	Patterns        []string
+	FromStdin       bool // standard input has more words
 }
 
 // ParseMachineArgs expands the ranges and lists in the arguments. It does not read standard input.
@@ -47,10 +47,10 @@ func ParseMachineArgs(args []string) (MachineArgs, error) {
 		case arg == stdinArg:
 			w.FromStdin = true
 		case IsMachineSet(arg):
-			err = w.add(arg)
+			err = w.expandAndAdd(arg)
 		default:
 			err = lookup.CheckNameOrID(arg)
-			w.Prefixes = append(w.Prefixes, arg)
+			w.NamesOrPrefixes = append(w.NamesOrPrefixes, arg)
 		}
 		if err != nil {
 			return w, err
@@ -60,38 +60,38 @@ func ParseMachineArgs(args []string) (MachineArgs, error) {
 	return w, nil
 }
 
-func (w *MachineArgs) add(set string) error {
+func (w *MachineArgs) expandAndAdd(set string) error {
 	names, err := nameset.Expand(set)
 	if err != nil {
-		return fault.Usagef("cannot expand %q: %s", printable.Truncate(printable.Line(set), 80), err)
+		return fault.Usagef("cannot expand %q: %s", printable.EscapeAndTruncate(printable.Line(set), 80), err)
 	}
 
 	for _, name := range names {
 		if err := lookup.CheckNameOrID(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
 			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
 		}
-		if nameset.IsPattern(name) {
+		if nameset.HasWildcard(name) {
 			w.Patterns = append(w.Patterns, name)
 		} else {
-			w.Exact = append(w.Exact, name)
+			w.ExactNames = append(w.ExactNames, name)
 		}
 	}
 
-	if len(w.Exact)+len(w.Patterns) > nameset.MaxNames {
+	if len(w.ExactNames)+len(w.Patterns) > nameset.MaxNames {
 		return fault.Usagef("more than %d machines are named", nameset.MaxNames)
 	}
 
 	return nil
 }
 
-// ReadInput adds the words on standard input, if an argument asks for them. It skips comments, and the heading that
+// AddFromStdin adds the words on standard input, if an argument asks for them. It skips comments, and the heading that
 // fleet ls -o name and -o id print.
-func (w *MachineArgs) ReadInput(c *command.Call) error {
+func (w *MachineArgs) AddFromStdin(c *command.Call) error {
 	if !w.FromStdin {
 		return nil
 	}
 
-	saved, err := io.ReadAll(io.LimitReader(c.Input(), maxStdinBytes+1))
+	saved, err := io.ReadAll(io.LimitReader(c.InterruptibleStdin(), maxStdinBytes+1))
 	if err != nil {
 		return fault.Of(err)
 	}
@@ -107,7 +107,7 @@ func (w *MachineArgs) ReadInput(c *command.Call) error {
 	for _, line := range lines {
 		line, _, _ = strings.Cut(line, "#")
 		for _, word := range strings.Fields(line) {
-			if err := w.add(word); err != nil {
+			if err := w.expandAndAdd(word); err != nil {
 				return err
 			}
 		}
@@ -117,7 +117,9 @@ func (w *MachineArgs) ReadInput(c *command.Call) error {
 }
 
 // OnlyPatterns reports whether the words can narrow a selector.
-func (w MachineArgs) OnlyPatterns() bool { return len(w.Prefixes)+len(w.Exact) == 0 && !w.FromStdin }
+func (w MachineArgs) OnlyPatterns() bool {
+	return len(w.NamesOrPrefixes)+len(w.ExactNames) == 0 && !w.FromStdin
+}
 
 // checkStdinUnused returns an error if a flag reads standard input too.
 func checkStdinUnused(c *command.Call) error {

@@ -20,16 +20,16 @@ import (
 // A mistyped exclusion spares nothing, but a correct one can match nothing too, as when no machine is in maintenance. The
 // invariant: a condition is rejected only if no machine in the whole fleet matches it, and a selected machine nearly does.
 
-// condition is one name, pattern, label value or fact value of a selection.
-type condition struct {
+// selectorCondition is one name, pattern, label value or fact value of a selection.
+type selectorCondition struct {
 	text   string             // as the user typed it
 	filter wire.MachineFilter // selects the machines that it names
 	// similarValue returns what a machine has instead, or "" if the machine has nothing similar.
 	similarValue func(m wire.Machine) string
 }
 
-func nameCondition(flag, word string) condition {
-	return condition{flag + command.Quote(word), wire.MachineFilter{Names: word}, func(m wire.Machine) string {
+func nameCondition(flag, word string) selectorCondition {
+	return selectorCondition{flag + command.Quote(word), wire.MachineFilter{Names: word}, func(m wire.Machine) string {
 		if nameset.NearlyMatches(word, m.Name) {
 			return m.Name
 		}
@@ -37,17 +37,17 @@ func nameCondition(flag, word string) condition {
 	}}
 }
 
-func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilter, valuesOf func(wire.Machine) map[string]string) condition {
-	return condition{"the " + kind + " " + term.Key + "=" + term.Value, filter, func(m wire.Machine) string {
-		if own, has := valuesOf(m)[term.Key]; has && nameset.IsSimilarValue(term.Value, own) {
+func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilter, valuesOf func(wire.Machine) map[string]string) selectorCondition {
+	return selectorCondition{"the " + kind + " " + term.Key + "=" + term.Value, filter, func(m wire.Machine) string {
+		if own, has := valuesOf(m)[term.Key]; has && nameset.IsSimilarLabelValue(term.Value, own) {
 			return term.Key + "=" + own
 		}
 		return ""
 	}}
 }
 
-// valueConditions returns the label and fact values that a filter excludes, or else those that it requires.
-func valueConditions(f wire.MachineFilter, excluded bool) (conditions []condition) {
+// labelAndFactConditions returns the label and fact values that a filter excludes, or else those that it requires.
+func labelAndFactConditions(f wire.MachineFilter, excluded bool) (conditions []selectorCondition) {
 	plain, sets, _ := wire.SplitSelector(f.Selector) // FilterFromFlags has checked all three
 	labels, _ := wire.ParseSelector(plain)
 	facts, _ := wire.ParseFactConditions(f.Facts)
@@ -73,8 +73,8 @@ func valueConditions(f wire.MachineFilter, excluded bool) (conditions []conditio
 
 var errFound = errors.New("a machine was found")
 
-// matchesAny reports whether a machine of the whole fleet matches the condition.
-func (c condition) matchesAny(ctx context.Context, client *planeclient.Client) (bool, error) {
+// matchesAnyMachine reports whether a machine of the whole fleet matches the condition.
+func (c selectorCondition) matchesAnyMachine(ctx context.Context, client *planeclient.Client) (bool, error) {
 	_, err := client.EachMachine(ctx, c.filter, func(wire.Machine, int) error { return errFound })
 	if errors.Is(err, errFound) {
 		return true, nil
@@ -91,10 +91,10 @@ const spellingHint = "correct the spelling; if it is already correct, add --stri
 
 // findNearMiss describes the first condition that matches no machine at all, but nearly matches one in "among". It returns
 // nil if there is none.
-func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []condition, among wire.MachineFilter) (miss *nearMiss, _ error) {
-	var unmatched []condition
+func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []selectorCondition, among wire.MachineFilter) (miss *nearMiss, _ error) {
+	var unmatched []selectorCondition
 	for _, c := range conditions {
-		matches, err := c.matchesAny(ctx, client)
+		matches, err := c.matchesAnyMachine(ctx, client)
 		if err != nil {
 			return nil, err
 		}
@@ -124,17 +124,17 @@ func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []
 	return nil, err
 }
 
-// checkConditions reports a result of findNearMiss.
-func checkConditions(ctx context.Context, c *command.Call, client *planeclient.Client, conditions []condition, among wire.MachineFilter) error {
+// checkNearMisses reports a result of findNearMiss.
+func checkNearMisses(ctx context.Context, c *command.Call, client *planeclient.Client, conditions []selectorCondition, among wire.MachineFilter) error {
 	miss, err := findNearMiss(ctx, client, conditions, among)
 	if err != nil && c.Strict {
 		return fmt.Errorf("cannot check the selector's spelling: %w", err)
 	}
-	return reportNearMiss(c, miss)
+	return warnOrFailOnNearMiss(c, miss)
 }
 
-// reportNearMiss returns a near miss, which can be nil, in strict mode. Otherwise it only warns.
-func reportNearMiss(c *command.Call, miss *nearMiss) error {
+// warnOrFailOnNearMiss returns a near miss, which can be nil, in strict mode. Otherwise it only warns.
+func warnOrFailOnNearMiss(c *command.Call, miss *nearMiss) error {
 	if miss == nil {
 		return nil
 	}
@@ -149,39 +149,39 @@ func reportNearMiss(c *command.Call, miss *nearMiss) error {
 // maxCheckedNames limits the requests for a range such as web-[1-500].
 const maxCheckedNames = 8
 
-// checkFilterValues reports a near miss among the values that a filter excludes. It also keeps --ignore-missing from accepting a
+// checkValueTypos reports a near miss among the values that a filter excludes. It also keeps --ignore-missing from accepting a
 // selection that is empty because of a near miss.
-func checkFilterValues(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
+func checkValueTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
 	switch {
 	case found > 0:
-		return checkConditions(ctx, c, client, valueConditions(f, true), f)
+		return checkNearMisses(ctx, c, client, labelAndFactConditions(f, true), f)
 	case ignoresMissing:
-		return checkConditions(ctx, c, client, valueConditions(f, false), wire.MachineFilter{})
+		return checkNearMisses(ctx, c, client, labelAndFactConditions(f, false), wire.MachineFilter{})
 	}
 	return nil
 }
 
-// checkExceptedNames reports a near miss among the names and patterns of --except.
-func checkExceptedNames(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
-	var conditions []condition
+// checkExceptTypos reports a near miss among the names and patterns of --except.
+func checkExceptTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
+	var conditions []selectorCondition
 	words := strings.Fields(f.Except)
 	for _, word := range words {
-		if nameset.IsPattern(word) || len(words) <= maxCheckedNames {
+		if nameset.HasWildcard(word) || len(words) <= maxCheckedNames {
 			conditions = append(conditions, nameCondition("--except ", word))
 		}
 	}
-	return checkConditions(ctx, c, client, conditions, f)
+	return checkNearMisses(ctx, c, client, conditions, f)
 }
 
-// checkSpelling is CheckSelector, except for the patterns of --except, which checkExceptPattern covers for named machines too.
-func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
+// checkSelectorTypos is CheckSelectorTypos, except for the patterns of --except, which reportUnusedExcept covers for named machines too.
+func (s *Selection) checkSelectorTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
 	if found == 0 && s.IgnoreMissing && s.Spec.Destructive { // an earlier run may have removed the last machine with a label
 		lenient := *c
 		lenient.Strict = false
-		return checkKeys(ctx, &lenient, client, f, found, false)
+		return checkUnknownKeys(ctx, &lenient, client, f, found, false)
 	}
 
-	err := checkKeys(ctx, c, client, f, found, s.acceptsUnknown())
+	err := checkUnknownKeys(ctx, c, client, f, found, s.allowsUnmatched())
 	if fault.CodeOf(err) == codeUnknownKey && s.Spec.Destructive && found > 0 { // --ignore-missing would not help
 		return fault.Of(err).WithHint(spellingHint)
 	}
@@ -189,15 +189,15 @@ func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *
 		return err
 	}
 
-	return checkFilterValues(ctx, c, client, f, found, s.acceptsUnknown())
+	return checkValueTypos(ctx, c, client, f, found, s.allowsUnmatched())
 }
 
-// acceptsUnknown reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive command, where
+// allowsUnmatched reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive command, where
 // an unknown label could widen the selection.
-func (s *Selection) acceptsUnknown() bool { return s.IgnoreMissing && !s.Spec.Destructive }
+func (s *Selection) allowsUnmatched() bool { return s.IgnoreMissing && !s.Spec.Destructive }
 
-// checkPatterns returns an error for a MACHINE pattern that matches nothing in the list.
-func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Client, list []wire.MachineSortKey) error {
+// checkPatternsMatch returns an error for a MACHINE pattern that matches nothing in the list.
+func (s *Selection) checkPatternsMatch(ctx context.Context, client *planeclient.Client, list []wire.MachineSortKey) error {
 	if s.usesSelector() || (s.IgnoreMissing && s.Spec.Destructive) {
 		return nil
 	}
@@ -207,7 +207,7 @@ func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Clien
 			continue
 		}
 
-		miss, err := findNearMiss(ctx, client, []condition{nameCondition("", pattern)}, wire.MachineFilter{})
+		miss, err := findNearMiss(ctx, client, []selectorCondition{nameCondition("", pattern)}, wire.MachineFilter{})
 		noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern)
 		switch {
 		case err != nil:
@@ -222,23 +222,23 @@ func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Clien
 	return nil
 }
 
-// checkExceptPattern reports a pattern of --except that has excluded none of the machines. It asks the plane only about a near
+// reportUnusedExcept reports a pattern of --except that has excluded none of the machines. It asks the plane only about a near
 // miss, and assumes a typo if the plane does not respond.
-func (s *Selection) checkExceptPattern(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
+func (s *Selection) reportUnusedExcept(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
 	excepted := nameCondition("--except ", pattern)
 	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.NearlyMatches(pattern, m.Name) })
 	isTypo := i >= 0
 	if isTypo {
 		if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
-			matchesOthers, _ := excepted.matchesAny(ctx, client)
+			matchesOthers, _ := excepted.matchesAnyMachine(ctx, client)
 			isTypo = !matchesOthers
 		}
 	}
 
 	if isTypo {
-		return reportNearMiss(c.Call, &nearMiss{excepted.text, machines[i].Name})
+		return warnOrFailOnNearMiss(c.Call, &nearMiss{excepted.text, machines[i].Name})
 	}
-	if !s.acceptsUnknown() {
+	if !s.allowsUnmatched() {
 		c.Notef("warning: %s matches no machine", excepted.text)
 	}
 
@@ -247,11 +247,11 @@ func (s *Selection) checkExceptPattern(ctx context.Context, c *factory.Call, pat
 
 const noMatchHint = "fleet ls lists the machines\nif no machine has to match, add --ignore-missing"
 
-// ErrNoMatch returns the error of a command that needs at least one machine.
-func (s *Selection) ErrNoMatch(ctx context.Context, c *factory.Call) error {
+// NoMatchError returns the error of a command that needs at least one machine.
+func (s *Selection) NoMatchError(ctx context.Context, c *factory.Call) error {
 	noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine")
 	if _, client, err := c.Factory.ConnectWithoutPrompt(); err == nil {
-		if miss, _ := findNearMiss(ctx, client, valueConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
+		if miss, _ := findNearMiss(ctx, client, labelAndFactConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
 			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
 		}
 	}

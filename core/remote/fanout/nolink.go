@@ -33,11 +33,11 @@ var withoutSSHHints = map[string]string{
 	"stop":        "run agentd stop on the machine",
 }
 
-// NoDestinationError returns the error that command c reports when a machine has no link.
-func NoDestinationError(c *factory.Call, m lookup.Machine) error {
+// NoSSHDestinationError returns the error that command c reports when a machine has no link.
+func NoSSHDestinationError(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.DisplayName())
 	hint := "fleet host link " + name + " HOST"
-	if c.Name() == "proxy show" { // a machine behind a proxy often has no SSH at all
+	if c.FullCommandName() == "proxy show" { // a machine behind a proxy often has no SSH at all
 		hint = "to show the proxy without SSH: " + command.Quote("fleet", "run", m.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
 	}
 
@@ -45,13 +45,13 @@ func NoDestinationError(c *factory.Call, m lookup.Machine) error {
 	if err == nil && p.Membership().LinkAwaitsApproval(m.ID) {
 		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().SyncsThroughDepot() {
-		hint = phrase.PullHint + "\n" + hint
+		hint = phrase.GitPullHint + "\n" + hint
 	}
 
 	if instead := withoutSSHHint(c.Call, m.DisplayName()); instead != "" {
 		hint += "\nwithout SSH: " + instead
 		if instead == orOrder && slices.Equal(c.Args, []string{m.DisplayName()}) { // the summary has the line for several machines
-			hint += ": " + c.RerunCommand(command.With(orOrderFlag))
+			hint += ": " + c.RerunCommand(command.WithFlag(orOrderFlag))
 		}
 	}
 
@@ -67,40 +67,40 @@ const codeNoDestination = "no_destination"
 
 // withoutSSHHint returns what does the work of command c on a set of machines without a link, or "".
 func withoutSSHHint(c *command.Call, set string) string {
-	switch c.Name() {
+	switch c.FullCommandName() {
 	case "exec":
-		return c.RerunCommand(ReplaceSelection(set), command.Without("reachable"), AsRunCommand())
+		return c.RerunCommand(ReplaceMachineSelection(set), command.WithoutFlags("reachable"), AsRunCommand())
 	case "logs":
-		return c.RerunCommand(ReplaceSelection(set), command.Without("reachable", "or-depot", "via-depot"), AsLogRequest(c))
+		return c.RerunCommand(ReplaceMachineSelection(set), command.WithoutFlags("reachable", "or-depot", "via-depot"), AsLogRequest(c))
 	}
-	return withoutSSHHints[c.Name()]
+	return withoutSSHHints[c.FullCommandName()]
 }
 
 // AsLogRequest turns the fleet logs command c into one that waits for the machine to upload its log.
-func AsLogRequest(c *command.Call) command.Change {
+func AsLogRequest(c *command.Call) command.RerunChange {
 	unsupported := []string{"f"}
 	for _, flag := range c.TypedFlags() {
 		if lines, _ := strconv.Atoi(flag.Value); flag.Name == "n" && (lines < 1 || lines > wire.MaxLogLines) {
 			unsupported = append(unsupported, "n")
 		}
 	}
-	return command.CombineChanges(command.UnsupportedFlags(unsupported...), command.With("request"), command.With("wait"))
+	return command.CombineChanges(command.WithoutUnsupportedFlags(unsupported...), command.WithFlag("request"), command.WithFlag("wait"))
 }
 
 // AsRunCommand turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
-func AsRunCommand() command.Change {
+func AsRunCommand() command.RerunChange {
 	return command.CombineChanges(
 		command.WithCommandName("run"),
-		command.Without("or-depot", "via-depot", "detach-key"), // an order needs no connection
-		command.UnsupportedFlags("t", "forward-agent", "name", "reachable"),
+		command.WithoutFlags("or-depot", "via-depot", "detach-key"), // an order needs no connection
+		command.WithoutUnsupportedFlags("t", "forward-agent", "name", "reachable"),
 	)
 }
 
 // RunCommandHint returns the fleet run command that does the work of command c on these machines, or else where to read
 // about it.
 func RunCommandHint(c *command.Call, labels []string) string {
-	instead := withoutSSHHint(c, strings.Join(nameset.Fold(labels), ","))
-	isCommand := strings.HasPrefix(instead, "fleet ") || strings.HasPrefix(instead, command.SameCommand)
+	instead := withoutSSHHint(c, strings.Join(nameset.FoldIntoRanges(labels), ","))
+	isCommand := strings.HasPrefix(instead, "fleet ") || strings.HasPrefix(instead, command.SameCommandPhrase)
 	if !isCommand || len(instead) > maxRepeatBytes {
 		return "see fleet help run"
 	}

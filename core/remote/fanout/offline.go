@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// listLocally selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
+// selectFromLocalState selects from the links and the team's signed labels, while the plane is unreachable. It returns the outage
 // if only the plane can answer, or if nothing matches.
-func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
-	c.Factory.FetchTeam() // a colleague may have changed labels
+func (s *Selection) selectFromLocalState(c *factory.Call, outage *fault.Error) ([]lookup.Machine, error) {
+	c.Factory.FetchTeamOnce() // a colleague may have changed labels
 	p, err := c.Factory.Plane()
 	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
 		return nil, outage
@@ -30,7 +30,7 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
 		return nil, err
 	}
-	if s.strict && !hasEachKey(labels, s.filter.Selector) {
+	if s.strict && !hasAllSelectorKeys(labels, s.filter.Selector) {
 		return nil, outage // only the plane can tell whether the key is mistyped
 	}
 
@@ -40,7 +40,7 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 	}
 
 	for _, l := range links {
-		known[l.Machine] = lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
+		known[l.MachineID] = lookup.Machine{ID: l.MachineID, Name: l.MachineName, Link: &l}
 	}
 
 	names := nameset.NewSet(s.machineArgs.Patterns)
@@ -63,7 +63,7 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 		}
 	}
 
-	if len(machines) == 0 || (s.strict && excludesNearMiss(s.filter, machines, labels)) {
+	if len(machines) == 0 || (s.strict && hasMistypedExclusion(s.filter, machines, labels)) {
 		return nil, outage
 	}
 
@@ -72,16 +72,16 @@ func (s *Selection) listLocally(c *factory.Call, outage *fault.Error) ([]lookup.
 		reason = "you are not logged in"
 	}
 
-	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.Count(len(machines), "machine", "machines"))
+	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.CountWithNoun(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
-		c.Notef("skipped machines without signed labels: %s", NamesWithCount(unlabeled))
+		c.Notef("skipped machines without signed labels: %s", FoldedNamesWithCount(unlabeled))
 	}
 
 	return machines, nil
 }
 
-// hasEachKey reports whether each key of a selector is among the labels of some machine.
-func hasEachKey(labels map[string]map[string]string, selector string) bool {
+// hasAllSelectorKeys reports whether each key of a selector is among the labels of some machine.
+func hasAllSelectorKeys(labels map[string]map[string]string, selector string) bool {
 	known := map[string]bool{}
 	for _, own := range labels {
 		for key := range own {
@@ -91,9 +91,9 @@ func hasEachKey(labels map[string]map[string]string, selector string) bool {
 	return !slices.ContainsFunc(labelTerms(selector), func(term wire.SelectorTerm) bool { return !known[term.Key] })
 }
 
-// excludesNearMiss reports whether a filter excludes a value that no signed label has, but that a selected machine nearly has.
-func excludesNearMiss(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
-	return slices.ContainsFunc(valueConditions(f, true), func(c condition) bool {
+// hasMistypedExclusion reports whether a filter excludes a value that no signed label has, but that a selected machine nearly has.
+func hasMistypedExclusion(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
+	return slices.ContainsFunc(labelAndFactConditions(f, true), func(c selectorCondition) bool {
 		matches, _ := lookup.MatchLabels(c.filter.Selector) // it comes from a valid selector
 		isSimilar := func(m lookup.Machine) bool { return c.similarValue(wire.Machine{Labels: labels[m.ID]}) != "" }
 		return slices.ContainsFunc(selected, isSimilar) && !slices.ContainsFunc(slices.Collect(maps.Values(labels)), matches)

@@ -22,8 +22,8 @@ func TestMistypedSelectorIsNoticedWithoutPlane(t *testing.T) {
 		"site!=BERLIN":   {nearMiss: true},
 		"site!=Berlin":   {}, // another machine has this value
 	} {
-		unknownKey := !hasEachKey(labels, selector)
-		nearMiss := excludesNearMiss(wire.MachineFilter{Selector: selector}, selected, labels)
+		unknownKey := !hasAllSelectorKeys(labels, selector)
+		nearMiss := hasMistypedExclusion(wire.MachineFilter{Selector: selector}, selected, labels)
 		if unknownKey != want.unknownKey || nearMiss != want.nearMiss {
 			t.Errorf("%s: got unknown key %t, near miss %t; want %+v", selector, unknownKey, nearMiss, want)
 		}

@@ -17,8 +17,8 @@ type pacer struct {
 	Pace
 	// rampsUp starts on only MaxFailed machines, and on one more for each success.
 	rampsUp bool
-	// onStop, if set, is called when failures have ended the command.
-	onStop func()
+	// onFailureLimit, if set, is called when failures have ended the command.
+	onFailureLimit func()
 
 	verdicts                   chan verdict
 	running, succeeded, failed int
@@ -33,10 +33,10 @@ func (p *pacer) awaitSlot() bool {
 	for p.running > 0 && (len(p.verdicts) > 0 || !p.hasSlot()) {
 		p.receiveVerdict()
 	}
-	return !p.hasStopped()
+	return !p.reachedFailureLimit()
 }
 
-// start runs work in a goroutine, for which wait waits. The capacity of p.ended must cover all calls.
+// start runs work in a goroutine, for which wait waits. The capacity of p.verdicts must cover all calls.
 func (p *pacer) start(work func() verdict) {
 	p.running++
 	go func() { p.verdicts <- work() }()
@@ -57,25 +57,25 @@ func (p *pacer) receiveVerdict() {
 		p.succeeded++
 	case failed:
 		p.failed++
-		p.canaryFailed = p.canaryFailed || p.succeeded < p.Canary // no other machine starts before all canaries have succeeded
+		p.canaryFailed = p.canaryFailed || p.succeeded < p.CanaryCount // no other machine starts before all canaries have succeeded
 	}
 
-	if p.hasStopped() && p.onStop != nil {
-		p.onStop()
+	if p.reachedFailureLimit() && p.onFailureLimit != nil {
+		p.onFailureLimit()
 	}
 }
 
 func (p *pacer) hasSlot() bool {
-	if p.succeeded < p.Canary && p.succeeded+p.running >= p.Canary {
+	if p.succeeded < p.CanaryCount && p.succeeded+p.running >= p.CanaryCount {
 		return false
 	}
-	if p.rampsUp && p.MaxFailed > 0 && p.running >= max(p.Canary, p.MaxFailed+p.succeeded) {
+	if p.rampsUp && p.MaxFailed > 0 && p.running >= max(p.CanaryCount, p.MaxFailed+p.succeeded) {
 		return false
 	}
 	return p.running < p.Parallel
 }
 
-// hasStopped reports whether a canary has failed, or too many machines.
-func (p *pacer) hasStopped() bool {
+// reachedFailureLimit reports whether a canary has failed, or too many machines.
+func (p *pacer) reachedFailureLimit() bool {
 	return p.canaryFailed || (p.MaxFailed > 0 && p.failed >= p.MaxFailed)
 }

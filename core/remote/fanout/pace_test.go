@@ -59,12 +59,12 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 			}
 
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
-			report := NewReport(factory.CallOf(call), machines, Layout{})
-			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
-			selection.Spec.IsNotAttempted = func(err error) bool { return err == io.ErrClosedPipe }
+			report := NewReporter(factory.CallOf(call), machines, Layout{})
+			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, CanaryCount: c.canary}}
+			selection.Spec.IsNotAttemptedError = func(err error) bool { return err == io.ErrClosedPipe }
 			began := time.Now()
 
-			unreached, failures := selection.EachReachable(t.Context(), report, order, do)
+			unreached, failures := selection.RunEachReachable(t.Context(), report, order, do)
 			if want := strings.Count(c.machines, "f"); failures != want {
 				t.Errorf("%+v: got %d failures, want %d", c, failures, want)
 			}

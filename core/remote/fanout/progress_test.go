@@ -26,15 +26,15 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 		seen <- string(b)
 	}()
 
-	spec := Spec{Verb: "stop"}
+	spec := CommandSpec{DryRunVerb: "stop"}
 	app := &command.App{
 		Name: "fleet",
-		Commands: []*command.Command{{Name: "do", Flags: spec.Flags(), Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			sel, err := spec.Parse(c.Call)
+		Commands: []*command.Command{{Name: "do", Flags: spec.Flags(), Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			sel, err := spec.ParseSelection(c.Call)
 			if err != nil {
 				return err
 			}
-			return sel.Each(ctx, c, machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{Description: "stopped"}, nil }, nil)
+			return sel.RunEach(ctx, c, machines(3), func(context.Context, *MachineCall) (Outcome, error) { return Outcome{Description: "stopped"}, nil }, nil)
 		})}},
 	}
 

@@ -11,34 +11,36 @@ import (
 // maxRepeatBytes limits the list of machines in a suggested command, in bytes.
 const maxRepeatBytes = 4096
 
-// CommandLineFor returns the command line for other machines, as command.Call.RerunCommand does, or "" if there is none.
-func (s *Selection) CommandLineFor(c *command.Call, labels []string, more ...command.Change) string {
-	set := strings.Join(nameset.Fold(labels), ",")
-	if s.argsFor == nil || set == "" || len(set) > maxRepeatBytes {
+// RerunCommandFor returns the command line for other machines, as command.Call.RerunCommand does, or "" if there is none.
+func (s *Selection) RerunCommandFor(c *command.Call, labels []string, more ...command.RerunChange) string {
+	set := strings.Join(nameset.FoldIntoRanges(labels), ",")
+	if s.argsForMachineSet == nil || set == "" || len(set) > maxRepeatBytes {
 		return ""
 	}
-	return c.RerunCommand(append([]command.Change{replaceSelection(set, s.argsFor(set))}, more...)...)
+	return c.RerunCommand(append([]command.RerunChange{replaceSelection(set, s.argsForMachineSet(set))}, more...)...)
 }
 
-// ReplaceSelection replaces the user's selection with a set of machines, in a command that has no other arguments.
-func ReplaceSelection(set string) command.Change { return replaceSelection(set, []string{set}) }
+// ReplaceMachineSelection replaces the user's selection with a set of machines, in a command that has no other arguments.
+func ReplaceMachineSelection(set string) command.RerunChange {
+	return replaceSelection(set, []string{set})
+}
 
-func replaceSelection(set string, args []string) command.Change {
+func replaceSelection(set string, args []string) command.RerunChange {
 	return command.WithArgs("only for "+command.Quote(set), args, SelectionFlags().Names()...)
 }
 
-// suggestRetry says how to run the command again on the machines that are left to do.
-func (s *Selection) suggestRetry(c *command.Call, unfinished Unfinished) {
-	if unfinished.AnyUnlinked && s.Spec.NeedsLink {
+// printRetryHint says how to run the command again on the machines that are left to do.
+func (s *Selection) printRetryHint(c *command.Call, unfinished UnsuccessfulMachines) {
+	if unfinished.AnyFailedWithoutLink && s.Spec.NeedsSSHLink {
 		c.Notef("--reachable skips machines without a link")
 	}
 
-	var more []command.Change
-	if unfinished.AnyUnlinked && withoutSSHHints[c.Name()] == orOrder { // the same command would fail again
-		more = append(more, command.With(orOrderFlag))
+	var more []command.RerunChange
+	if unfinished.AnyFailedWithoutLink && withoutSSHHints[c.FullCommandName()] == orOrder { // the same command would fail again
+		more = append(more, command.WithFlag(orOrderFlag))
 	}
 
-	line := s.CommandLineFor(c, slices.Concat(unfinished.Failed, unfinished.NotBegun), more...)
+	line := s.RerunCommandFor(c, slices.Concat(unfinished.Failed, unfinished.NotBegun), more...)
 	if line == "" || s.DryRun {
 		return
 	}

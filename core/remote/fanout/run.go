@@ -17,21 +17,21 @@ import (
 
 // run is the work of one command on several machines. Its pacer starts the work, and its report prints the results.
 type run struct {
-	sel         *Selection
-	report      *Report
+	selection   *Selection
+	report      *Reporter
 	machineFunc MachineFunc
 	pacer       pacer
 	// returnsUnreached keeps the machines that SSH does not reach out of the report.
 	returnsUnreached bool
 
-	mu            sync.Mutex
-	runningLabels map[int]string // the labels of the machines that are being worked on
-	unreached     []int
+	mu                  sync.Mutex
+	runningLabelByIndex map[int]string // the labels of the machines that are being worked on
+	unreachedIndexes    []int
 }
 
-func (s *Selection) newRun(report *Report, do MachineFunc) *run {
-	s.resolveShares(len(report.rows))
-	return &run{sel: s, report: report, machineFunc: do, runningLabels: map[int]string{}, pacer: pacer{Pace: s.Pace, verdicts: make(chan verdict, len(report.rows))}}
+func (s *Selection) newRun(report *Reporter, do MachineFunc) *run {
+	s.resolvePercentages(len(report.rows))
+	return &run{selection: s, report: report, machineFunc: do, runningLabelByIndex: map[int]string{}, pacer: pacer{Pace: s.Pace, verdicts: make(chan verdict, len(report.rows))}}
 }
 
 // run works on the machines with these indexes, and returns when all work has ended.
@@ -39,17 +39,17 @@ func (r *run) run(ctx context.Context, order []int) {
 	workCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	if !r.sel.Spec.IgnoresClosedOutput {
-		r.report.onWriteError = cancel
+	if !r.selection.Spec.IgnoresClosedOutput {
+		r.report.onStdoutError = cancel
 	}
-	if r.sel.Spec.StartsAllAtOnce {
-		r.pacer.onStop = cancel
+	if r.selection.Spec.StartsAllAtOnce {
+		r.pacer.onFailureLimit = cancel
 	}
 
 	finished := make(chan struct{})
 	var reminder sync.WaitGroup
-	if r.sel.Spec.OutputEnds {
-		reminder.Go(func() { r.reportStillRunning(ctx, finished) })
+	if r.selection.Spec.OutputIsFinite {
+		reminder.Go(func() { r.reportRunningOnInterrupt(ctx, finished) })
 	}
 
 	for _, i := range order {
@@ -66,57 +66,57 @@ func (r *run) run(ctx context.Context, order []int) {
 	r.pacer.wait()
 	close(finished)
 	reminder.Wait()
-	if r.pacer.hasStopped() {
-		for _, i := range r.unreached {
+	if r.pacer.reachedFailureLimit() {
+		for _, i := range r.unreachedIndexes {
 			r.reportNotBegun(i)
 		}
-		r.unreached = nil
+		r.unreachedIndexes = nil
 	}
 
-	r.report.SetCount("")
+	r.report.SetProgress("")
 }
 
 // runMachine does the command on machine i. workCtx also ends when the command stops by itself.
 func (r *run) runMachine(ctx, workCtx context.Context, i int) verdict {
-	one, flush := r.report.MachineCall(i)
+	one, flush := r.report.NewMachineCall(i)
 	if one.SkipErr != nil {
-		r.report.Add(i, r.sel.resultOf(Outcome{}, one.SkipErr))
+		r.report.AddResult(i, r.selection.resultOf(Outcome{}, one.SkipErr))
 		return failed
 	}
 
 	if !one.WantsJSON() {
-		one.Cause = new(ExitCause)
+		one.ExitCause = new(ExitCause)
 	}
 
-	r.setRunning(i, r.report.Label(one.Machine))
-	defer r.setRunning(i, "")
+	r.updateRunningProgress(i, r.report.MachineLabel(one.Machine))
+	defer r.updateRunningProgress(i, "")
 
 	what, err := r.machineFunc(workCtx, one)
 	err = cmp.Or(err, flush()) // the output comes before the result
 	switch {
 	case err != nil && ctx.Err() == nil && workCtx.Err() != nil:
-		r.report.Add(i, r.sel.resultOf(what, r.errNotBegun()))
+		r.report.AddResult(i, r.selection.resultOf(what, r.notBegunError()))
 		return uncounted
-	case err != nil && r.returnsUnreached && fault.Of(err).Exit == fault.Unreachable:
+	case err != nil && r.returnsUnreached && fault.Of(err).ExitStatus == fault.Unreachable:
 		r.addUnreached(i)
 		return uncounted
 	}
 
-	result := r.sel.resultOf(what, err)
-	if one.Cause != nil {
-		result.Cause = *one.Cause
+	result := r.selection.resultOf(what, err)
+	if one.ExitCause != nil {
+		result.ExitCause = *one.ExitCause
 	}
 
-	r.report.Add(i, result)
+	r.report.AddResult(i, result)
 	switch doc := toWireResult(one.Machine, result); {
 	case doc.OK:
-		if r.sel.OnSuccess != nil {
-			r.sel.OnSuccess(r.report.NoteCall().Call, Success{one.Machine, what})
+		if r.selection.OnSuccess != nil {
+			r.selection.OnSuccess(r.report.ProgressSafeCall().Call, Success{one.Machine, what})
 		}
 		return succeeded
 	case doc.Status == wire.StatusNotBegun:
 		return uncounted
-	case r.sel.Spec.IsNotAttempted != nil && r.sel.Spec.IsNotAttempted(err):
+	case r.selection.Spec.IsNotAttemptedError != nil && r.selection.Spec.IsNotAttemptedError(err):
 		return uncounted
 	}
 
@@ -126,15 +126,17 @@ func (r *run) runMachine(ctx, workCtx context.Context, i int) verdict {
 func (r *run) addUnreached(i int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unreached = append(r.unreached, i)
+	r.unreachedIndexes = append(r.unreachedIndexes, i)
 }
 
-func (r *run) reportNotBegun(i int) { r.report.Add(i, r.sel.resultOf(Outcome{}, r.errNotBegun())) }
+func (r *run) reportNotBegun(i int) {
+	r.report.AddResult(i, r.selection.resultOf(Outcome{}, r.notBegunError()))
+}
 
-// errNotBegun means that the command did not start on a machine, or was cancelled there.
-func (r *run) errNotBegun() error {
+// notBegunError means that the command did not start on a machine, or was cancelled there.
+func (r *run) notBegunError() error {
 	why := "interrupted"
-	if failures := r.report.Counts().Failed; failures > 0 && (r.sel.Canary > 0 || (r.sel.MaxFailed > 0 && failures >= r.sel.MaxFailed)) {
+	if failures := r.report.Counts().Failed; failures > 0 && (r.selection.CanaryCount > 0 || (r.selection.MaxFailed > 0 && failures >= r.selection.MaxFailed)) {
 		why = fmt.Sprintf("%d machines failed", failures)
 	}
 	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", why)
@@ -143,33 +145,33 @@ func (r *run) errNotBegun() error {
 // maxNamesInCount is how many running machines the live count names at most.
 const maxNamesInCount = 64
 
-// setRunning records that machine i runs under this label, or with "" that it has ended. It updates the live count.
-func (r *run) setRunning(i int, label string) {
+// updateRunningProgress records that machine i runs under this label, or with "" that it has ended. It updates the live count.
+func (r *run) updateRunningProgress(i int, label string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.runningLabels[i] = label
+	r.runningLabelByIndex[i] = label
 	if label == "" {
-		delete(r.runningLabels, i)
+		delete(r.runningLabelByIndex, i)
 	}
-	if !r.report.showsCount || !r.report.Prefixed() { // the work on one named machine can ask for a password on /dev/tty
+	if !r.report.showsProgress || !r.report.PrefixesLines() { // the work on one named machine can ask for a password on /dev/tty
 		return
 	}
 
 	sum := r.report.Counts()
 	text := fmt.Sprintf("%d of %d", sum.OK+sum.Failed+sum.NotBegun, len(r.report.rows))
-	if n := len(r.runningLabels); n > 0 && n <= maxNamesInCount {
-		text += ", waiting for " + strings.Join(nameset.Fold(slices.Collect(maps.Values(r.runningLabels))), ",")
+	if n := len(r.runningLabelByIndex); n > 0 && n <= maxNamesInCount {
+		text += ", waiting for " + strings.Join(nameset.FoldIntoRanges(slices.Collect(maps.Values(r.runningLabelByIndex))), ",")
 	}
-	r.report.SetCount(text)
+	r.report.SetProgress(text)
 }
 
 // interruptGrace is how long the machines have to end after an interrupt, before fleet names them.
 const interruptGrace = 2 * time.Second
 
-// reportStillRunning names the machines that still run shortly after an interrupt. A caller such as timeout(1) sends SIGKILL
+// reportRunningOnInterrupt names the machines that still run shortly after an interrupt. A caller such as timeout(1) sends SIGKILL
 // next, and then no summary appears.
-func (r *run) reportStillRunning(ctx context.Context, finished <-chan struct{}) {
+func (r *run) reportRunningOnInterrupt(ctx context.Context, finished <-chan struct{}) {
 	select {
 	case <-finished:
 		return
@@ -185,7 +187,7 @@ func (r *run) reportStillRunning(ctx context.Context, finished <-chan struct{}) 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if len(r.runningLabels) > 0 {
-		r.report.NoteCall().Notef("fleet: interrupted, and still waiting for %s", NamesWithCount(slices.Collect(maps.Values(r.runningLabels))))
+	if len(r.runningLabelByIndex) > 0 {
+		r.report.ProgressSafeCall().Notef("fleet: interrupted, and still waiting for %s", FoldedNamesWithCount(slices.Collect(maps.Values(r.runningLabelByIndex))))
 	}
 }

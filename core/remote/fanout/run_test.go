@@ -35,9 +35,9 @@ func machines(n int) []lookup.Machine {
 	return out
 }
 
-// use describes one test run of a command: its Spec, the machines that its selector finds, and its MachineFunc.
+// use describes one test run of a command: its CommandSpec, the machines that its selector finds, and its MachineFunc.
 type use struct {
-	spec     Spec
+	spec     CommandSpec
 	machines []lookup.Machine
 	do       MachineFunc
 	table    func([]Success) error
@@ -49,20 +49,20 @@ type use struct {
 func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 	t.Helper()
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{
-		Name: "do", ArgsUsage: "MACHINE", MaxArgs: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExit,
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		Name: "do", ArgsUsage: "MACHINE", MaxArgs: -1, Flags: append(command.JSONFlags(true), u.spec.Flags()...), FailureExit: u.spec.FailureExitCode,
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
 			ctx, u.cancel = context.WithCancel(ctx)
 			defer u.cancel()
-			sel, err := u.spec.Parse(c.Call)
+			sel, err := u.spec.ParseSelection(c.Call)
 			if err != nil {
 				return err
 			}
-			return sel.Each(ctx, c, u.machines, u.do, u.table)
+			return sel.RunEach(ctx, c, u.machines, u.do, u.table)
 		})}}}
 
 	var o, e bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }}
-	std.Notify = u.notify
+	std.NotifySignals = u.notify
 	if u.stdout != nil {
 		std.Stdout = u.stdout
 	}
@@ -80,16 +80,16 @@ func mixed(_ context.Context, o *MachineCall) (Outcome, error) {
 			"cannot reach box-1.example.org port 22:\nno route to \x1b[31mhost, and this goes on for longer than a line").
 			WithHint("fleet test box-1.example.org")
 	case "box-3":
-		return Outcome{Exit: 7}, nil
+		return Outcome{ExitCode: 7}, nil
 	}
-	return Outcome{Document: map[string]string{"state": "stopped"}, Description: "stopped"}, nil
+	return Outcome{JSONDocument: map[string]string{"state": "stopped"}, Description: "stopped"}, nil
 }
 
 func TestEveryMachineHasOneResult(t *testing.T) {
 	many := append(machines(4), lookup.Machine{ID: "m_" + strings.Repeat("z", 26), Name: strings.Repeat("long-", 12) + "end"})
 	for name, line := range map[string]string{"many": "--all", "many-json": "--all --json", "many-jsonl": "--all --jsonl --parallel 1",
 		"many-dry": "--all --dry-run", "many-dry-jsonl": "--all --dry-run --jsonl"} {
-		u := &use{spec: Spec{Verb: "stop", NeedsLink: true}, machines: many, do: mixed}
+		u := &use{spec: CommandSpec{DryRunVerb: "stop", NeedsSSHLink: true}, machines: many, do: mixed}
 		out, errOut, exit := u.run(t, line)
 		if exit != fault.Partial {
 			t.Errorf("%s: exit %d", name, exit)
@@ -113,7 +113,7 @@ func TestResultsAreSorted(t *testing.T) {
 	}
 
 	close(turn[n])
-	u := &use{spec: Spec{}, machines: machines(n), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{}, machines: machines(n), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		var i int
 		fmt.Sscanf(o.Name, "box-%d", &i)
 		<-turn[i+1] // each machine waits for the next one, so the last one ends first
@@ -158,7 +158,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 
 func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 	begun := 0
-	u := &use{spec: Spec{}, machines: machines(5), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{}, machines: machines(5), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
 		begun++
 		if ctx.Err() != nil {
 			t.Error("running work was canceled")
@@ -193,7 +193,7 @@ to retry on these machines: fleet do 'box-[0-4]' --parallel 1 --max-failed 2
 }
 
 func TestMaxFailedStopsWaiting(t *testing.T) {
-	u := &use{spec: Spec{StartsAllAtOnce: true}, machines: machines(40), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{StartsAllAtOnce: true}, machines: machines(40), do: func(ctx context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-7" {
 			return Outcome{}, errors.New("gone")
 		}
@@ -211,7 +211,7 @@ func TestHangupStartsNoFurtherMachine(t *testing.T) { // R42
 	}
 
 	var listeners []chan<- os.Signal
-	u := &use{spec: Spec{StreamsOutput: true, OutputEnds: true}, machines: machines(3)}
+	u := &use{spec: CommandSpec{StreamsOutput: true, OutputIsFinite: true}, machines: machines(3)}
 	u.notify = func(c chan<- os.Signal, signals ...os.Signal) func() {
 		if slices.Contains(signals, os.Signal(syscall.SIGHUP)) {
 			listeners = append(listeners, c)
@@ -258,9 +258,9 @@ func (broken) Write([]byte) (int, error) { return 0, errors.New("no reader") }
 
 func TestClosedOutputStopsTheRun(t *testing.T) {
 	begun := 0
-	u := &use{spec: Spec{StreamsOutput: true}, machines: machines(50), stdout: broken{}, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{StreamsOutput: true}, machines: machines(50), stdout: broken{}, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		begun++
-		_, err := io.WriteString(o.Out, "line\n")
+		_, err := io.WriteString(o.RawOut, "line\n")
 		return Outcome{}, err
 	}}
 	if _, errOut, exit := u.run(t, "--all --parallel 1"); exit != fault.Failure || begun != 1 || !strings.Contains(errOut, "cannot write output: no reader") {
@@ -269,7 +269,7 @@ func TestClosedOutputStopsTheRun(t *testing.T) {
 }
 
 func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
-	u := &use{spec: Spec{Verb: "stop", FailureExit: fault.ExecFailure}, machines: machines(1), do: func(context.Context, *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{DryRunVerb: "stop", FailureExitCode: fault.ExecFailure}, machines: machines(1), do: func(context.Context, *MachineCall) (Outcome, error) {
 		return Outcome{}, fault.New(fault.NotFound, "no_destination", "no way")
 	}}
 	if out, errOut, exit := u.run(t, "box"); exit != 255 || out != "" || errOut != "fleet: no way\n" {
@@ -281,13 +281,13 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 		t.Errorf("exit %d: %s", exit, out)
 	}
 
-	u.do = func(context.Context, *MachineCall) (Outcome, error) { return Outcome{Exit: 42}, nil }
+	u.do = func(context.Context, *MachineCall) (Outcome, error) { return Outcome{ExitCode: 42}, nil }
 	if out, errOut, exit := u.run(t, "box"); exit != 42 || out+errOut != "" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 
 	u.do = func(context.Context, *MachineCall) (Outcome, error) {
-		return Outcome{Document: map[string]int{"x": 1}, Description: "stopped"}, nil
+		return Outcome{JSONDocument: map[string]int{"x": 1}, Description: "stopped"}, nil
 	}
 	if out, errOut, exit := u.run(t, "box"); exit != 0 || out != "" || errOut != "box-0: stopped\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
@@ -304,7 +304,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 }
 
 func TestEmptySelectionSucceeds(t *testing.T) {
-	u := &use{spec: Spec{Verb: "stop"}}
+	u := &use{spec: CommandSpec{DryRunVerb: "stop"}}
 	for line, want := range map[string]string{"--all": "no machines\n", "--all --jsonl": `{"schema":"fleet.summary/v1","ok":0,"failed":0}` + "\n",
 		"--all --json": "{\n  \"schema\": \"fleet.results/v1\",\n  \"results\": [],\n  \"ok\": 0,\n  \"failed\": 0\n}\n"} {
 		if out, errOut, exit := u.run(t, line); exit != 0 || out+errOut != want {
@@ -316,8 +316,8 @@ func TestEmptySelectionSucceeds(t *testing.T) {
 func TestMachinesWithSameNameShowIDs(t *testing.T) {
 	two := machines(2)
 	two[1].Name = two[0].Name
-	u := &use{spec: Spec{StreamsOutput: true}, machines: two, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
-		_, err := io.WriteString(o.Out, "x")
+	u := &use{spec: CommandSpec{StreamsOutput: true}, machines: two, do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+		_, err := io.WriteString(o.RawOut, "x")
 		return Outcome{}, err
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != two[0].ID+": x\n"+two[1].ID+": x\n" {
@@ -326,9 +326,9 @@ func TestMachinesWithSameNameShowIDs(t *testing.T) {
 }
 
 func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
-	one, several, gone, wait := Spec{}, Spec{}, Spec{Destructive: true}, Spec{StartsAllAtOnce: true}
+	one, several, gone, wait := CommandSpec{}, CommandSpec{}, CommandSpec{Destructive: true}, CommandSpec{StartsAllAtOnce: true}
 	for _, x := range []struct {
-		spec  Spec
+		spec  CommandSpec
 		line  string
 		words string // part of the expected error; "": the command line is valid
 	}{
@@ -378,7 +378,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
-	if f := fault.Of(NoDestinationError(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
+	if f := fault.Of(NoSSHDestinationError(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
 		m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Errorf(`NoDestination: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
 	}
@@ -394,7 +394,7 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 		all[i].Relayed = true
 	}
 
-	u := &use{spec: Spec{Verb: "drain", NeedsLink: true}, machines: all, do: func(context.Context, *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{DryRunVerb: "drain", NeedsSSHLink: true}, machines: all, do: func(context.Context, *MachineCall) (Outcome, error) {
 		return Outcome{Description: "done"}, nil
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != "box-1  done\nbox-3  done\nbox-0  done\nbox-2  done\n" {

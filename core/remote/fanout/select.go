@@ -21,47 +21,49 @@ import (
 type Selection struct {
 	// TrailingArgs holds the arguments after the machines, if Spec.IsTrailingArg is set.
 	TrailingArgs []string
-	// Spec, Pace and Group can be changed until Each is called.
-	Spec Spec
+	// Spec, Pace and GroupOutput can be changed until RunEach is called.
+	Spec CommandSpec
 	Pace
-	Group bool // print each different output once
+	GroupOutput bool // print each different output once
 	// Quiet omits the summary of a success, and the notes about --reachable.
 	Quiet bool
-	// Confirmed is true if a destructive command has --yes.
-	Confirmed bool
+	// HasYesFlag is true if a destructive command has --yes.
+	HasYesFlag bool
 	// IgnoreMissing is true if patterns, labels and whole selections without a machine are not errors. A destructive
 	// command also skips names without a machine, and accepts near misses when nothing is left.
 	IgnoreMissing bool
-	// LoginExpired is set by Machines if it could not ask the plane for that reason. See Spec.LoginOptional.
+	// LoginExpired is set by ResolveMachines if it could not ask the plane for that reason. See Spec.LoginOptional.
 	LoginExpired bool
 	// OnSuccess, if set, gets each success of a list immediately, with streams that do not disturb the live count.
 	OnSuccess func(*command.Call, Success)
 
-	filter        wire.MachineFilter // without Names and Except
-	machineArgs   MachineArgs
-	except        []string // names, lookup.IDs and patterns
-	all           bool
-	onlyReachable bool
-	isList        bool
-	strict        bool
-	// argsFor returns the command's arguments for a set of machines. It is nil if the command line names no machines.
-	argsFor func(set string) []string
+	filter      wire.MachineFilter // without NamesAndExceptions and Except
+	machineArgs MachineArgs
+	exceptNames []string // names, IDs and patterns
+	all         bool
+	onlyLinked  bool
+	printsList  bool
+	strict      bool
+	// argsForMachineSet returns the command's arguments for a set of machines. It is nil if the command line names no machines.
+	argsForMachineSet func(set string) []string
 }
 
-// IsList reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
+// PrintsList reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
 // only one machine. So does JSON in strict mode.
-func (s *Selection) IsList() bool { return s.isList }
+func (s *Selection) PrintsList() bool { return s.printsList }
 
 // SelectsAll reports whether the command line selects every machine.
-func (s *Selection) SelectsAll() bool { return s.all && len(s.except)+len(s.machineArgs.Patterns) == 0 }
+func (s *Selection) SelectsAll() bool {
+	return s.all && len(s.exceptNames)+len(s.machineArgs.Patterns) == 0
+}
 
-// ReadsInput reports whether standard input has the list of machines.
-func (s *Selection) ReadsInput() bool { return s.machineArgs.FromStdin }
+// ReadsMachinesFromStdin reports whether standard input has the list of machines.
+func (s *Selection) ReadsMachinesFromStdin() bool { return s.machineArgs.FromStdin }
 
 func (s *Selection) usesSelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
 
-// Selector returns the label selector.
-func (s *Selection) Selector() string { return s.filter.Selector }
+// LabelSelector returns the label selector.
+func (s *Selection) LabelSelector() string { return s.filter.Selector }
 
 // Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
 // names the machines.
@@ -71,58 +73,58 @@ func (s *Selection) Filter() *wire.MachineFilter {
 	}
 	f := s.filter
 	f.Names = strings.Join(s.machineArgs.Patterns, " ")
-	f.Except = strings.Join(s.except, " ")
+	f.Except = strings.Join(s.exceptNames, " ")
 	return &f
 }
 
-// Names returns the names, IDs and patterns on the command line, and those of --except.
-func (s *Selection) Names() (named, except []string) {
-	return slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact, s.machineArgs.Patterns), s.except
+// NamesAndExceptions returns the names, IDs and patterns on the command line, and those of --except.
+func (s *Selection) NamesAndExceptions() (named, except []string) {
+	return slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames, s.machineArgs.Patterns), s.exceptNames
 }
 
 // UsesOnlyLabelsAndNames reports whether nothing else selects the machines.
 func (s *Selection) UsesOnlyLabelsAndNames() bool {
-	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.onlyReachable && !s.machineArgs.FromStdin
+	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.onlyLinked && !s.machineArgs.FromStdin
 }
 
-// ListSelection returns a Selection that prints a list of results, for a command that finds its machines by itself.
-func (s Spec) ListSelection() *Selection {
-	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, isList: true}
+// NewListSelection returns a Selection that prints a list of results, for a command that finds its machines by itself.
+func (s CommandSpec) NewListSelection() *Selection {
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, printsList: true}
 }
 
-// Parse reads the arguments and flags that select machines. It does not connect.
-func (s Spec) Parse(c *command.Call) (*Selection, error) {
+// ParseSelection reads the arguments and flags that select machines. It does not connect.
+func (s CommandSpec) ParseSelection(c *command.Call) (*Selection, error) {
 	args, rest := c.Args, []string(nil)
 	if s.IsTrailingArg != nil {
 		n := slices.IndexFunc(args, s.IsTrailingArg)
 		if n < 0 {
 			n = len(args)
 		}
-		if c.FirstGiven(SelectionFlags()) == "" { // the first argument is then a machine, whatever it looks like
+		if c.FirstGivenFlag(SelectionFlags()) == "" { // the first argument is then a machine, whatever it looks like
 			n = min(max(n, 1), len(args))
 		}
 		args, rest = args[:n], args[n:]
 	}
 
-	sel, err := s.parse(c, args)
+	sel, err := s.parseSelection(c, args)
 	if err != nil {
 		return nil, err
 	}
 
 	sel.TrailingArgs = rest
-	sel.argsFor = func(set string) []string { return append([]string{set}, rest...) }
+	sel.argsForMachineSet = func(set string) []string { return append([]string{set}, rest...) }
 	return sel, nil
 }
 
-func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
+func (s CommandSpec) parseSelection(c *command.Call, args []string) (*Selection, error) {
 	f, err := FilterFromFlags(c)
 	if err != nil {
 		return nil, err
 	}
 
 	var o options
-	c.Bind(s.flags(&o))
-	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, onlyReachable: o.reachable}
+	c.Bind(s.nonFilterFlags(&o))
+	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, exceptNames: strings.Fields(f.Except), all: o.all, onlyLinked: o.onlyLinked}
 	sel.filter.Except = ""
 	sel.all = sel.all || (s.AllByDefault && !sel.usesSelector() && len(args) == 0)
 	if sel.machineArgs, err = ParseMachineArgs(args); err != nil {
@@ -130,23 +132,23 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	}
 
 	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsMachineSet)
-	canDrop := len(sel.except) > 0 || o.reachable || (o.ignoreMissing && s.Destructive)
-	sel.isList = sel.usesSelector() || namesSeveral || canDrop || c.AlwaysPrintsList()
+	canDrop := len(sel.exceptNames) > 0 || o.onlyLinked || (o.ignoreMissing && s.Destructive)
+	sel.printsList = sel.usesSelector() || namesSeveral || canDrop || c.ListsSingleMachine()
 	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
-	sel.Confirmed = o.yes
+	sel.HasYesFlag = o.yes
 
 	unnamed := sel.usesSelector() || len(sel.machineArgs.Patterns) > 0 || sel.machineArgs.FromStdin
 	switch {
 	case sel.all && sel.filter != (wire.MachineFilter{}):
 		return nil, fault.Usagef("cannot use --all with a selector")
 	case !sel.usesSelector() && len(args) == 0:
-		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
+		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.UsageLine)
 	case sel.usesSelector() && !sel.machineArgs.OnlyPatterns():
 		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
 	case s.Destructive && unnamed && !o.yes && !o.DryRun:
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
-			WithHint("to list the selected machines: %s\nto proceed: %s", c.RerunCommand(command.With("dry-run")), c.RerunCommand(command.With("yes")))
+			WithHint("to list the selected machines: %s\nto proceed: %s", c.RerunCommand(command.WithFlag("dry-run")), c.RerunCommand(command.WithFlag("yes")))
 	case sel.machineArgs.FromStdin:
 		err = checkStdinUnused(c)
 	}
@@ -154,31 +156,31 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	return sel, cmp.Or(err, o.check(s.StartsAllAtOnce))
 }
 
-// ParseSelector is like Parse, for a command that has no MACHINE argument. "set" is a part of an argument that names
-// several machines, or "". argsFor returns the arguments with another set in that place. ParseSelector returns nil if
+// ParseOptionalSelection is like ParseSelection, for a command that has no MACHINE argument. "set" is a part of an argument that names
+// several machines, or "". argsForMachineSet returns the arguments with another set in that place. ParseOptionalSelection returns nil if
 // the command line has no set, no selector and no --all.
-func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
-	if set == "" && c.FirstGiven(SelectionFlags()) == "" {
-		if flag := c.FirstGiven(s.flags(new(options))); flag != "" {
+func (s CommandSpec) ParseOptionalSelection(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
+	if set == "" && c.FirstGivenFlag(SelectionFlags()) == "" {
+		if flag := c.FirstGivenFlag(s.nonFilterFlags(new(options))); flag != "" {
 			return nil, fault.Usagef("%s needs a selector or --all", flag)
 		}
 		return nil, nil
 	}
 
-	sel, err := s.parse(c, strings.Fields(set))
+	sel, err := s.parseSelection(c, strings.Fields(set))
 	if err != nil {
 		return nil, err
 	}
 
-	sel.isList = true
-	sel.argsFor = argsFor
+	sel.printsList = true
+	sel.argsForMachineSet = argsFor
 	return sel, nil
 }
 
-// Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
+// ResolveMachines returns the selected machines, each once, sorted by name and ID. It is an error if an
 // argument names no machine. An empty selection is an error only in strict mode, and only if the command acts or waits.
-func (s *Selection) Machines(ctx context.Context, c *factory.Call, find FindFunc) ([]lookup.Machine, error) {
-	if err := s.machineArgs.ReadInput(c.Call); err != nil {
+func (s *Selection) ResolveMachines(ctx context.Context, c *factory.Call, find FindFunc) ([]lookup.Machine, error) {
+	if err := s.machineArgs.AddFromStdin(c.Call); err != nil {
 		return nil, err
 	}
 
@@ -187,34 +189,34 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find FindFunc
 		return nil, err
 	}
 
-	ctx = lookup.WithBatch(ctx, slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact))
+	ctx = lookup.WithBatch(ctx, slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames))
 	var missing []string
-	for i, word := range slices.Concat(s.machineArgs.Prefixes, s.machineArgs.Exact) {
-		if i == len(s.machineArgs.Prefixes) {
+	for i, word := range slices.Concat(s.machineArgs.NamesOrPrefixes, s.machineArgs.ExactNames) {
+		if i == len(s.machineArgs.NamesOrPrefixes) {
 			ctx = lookup.WithExactMatch(ctx)
 		}
-		if i >= len(s.machineArgs.Prefixes) && slices.Contains(s.except, word) {
+		if i >= len(s.machineArgs.NamesOrPrefixes) && slices.Contains(s.exceptNames, word) {
 			continue // a range can have gaps
 		}
 
 		m, err := find(ctx, c, word)
-		if s.IgnoreMissing && s.Spec.Destructive && isMissing(err) {
+		if s.IgnoreMissing && s.Spec.Destructive && isMissingMachineError(err) {
 			missing = append(missing, word)
 			continue
 		}
 		if err != nil {
-			return nil, s.hintIgnoreMissing(err)
+			return nil, s.withIgnoreMissingHint(err)
 		}
 
 		out = append(out, m)
 	}
 
 	if len(missing) > 0 {
-		c.Notef("skipped machines that do not exist: %s", NamesWithCount(missing))
+		c.Notef("skipped machines that do not exist: %s", FoldedNamesWithCount(missing))
 	}
 
 	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
-		return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+		return cmp.Or(nameset.CompareNatural(a.Name, b.Name), strings.Compare(a.ID, b.ID))
 	})
 
 	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
@@ -226,29 +228,29 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find FindFunc
 		return was
 	})
 
-	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
+	if out, err = s.applyExceptFlag(ctx, c, out, find); err != nil {
 		return nil, err
 	}
 
-	out = s.withoutUnlinked(c.Call, out)
-	needsOne := s.Spec.IsAction || s.Spec.WaitsForMachines
+	out = s.applyReachableFlag(c.Call, out)
+	needsOne := s.Spec.NeedsMatchIfStrict || s.Spec.WaitsForMachines
 	if len(out) == 0 && s.strict && needsOne && !s.IgnoreMissing {
-		return nil, s.ErrNoMatch(ctx, c)
+		return nil, s.NoMatchError(ctx, c)
 	}
 
-	s.resolveShares(len(out))
+	s.resolvePercentages(len(out))
 	return out, nil
 }
 
-// isMissing reports whether the plane has answered that a machine does not exist. An unreachable plane gives other codes.
-func isMissing(err error) bool {
+// isMissingMachineError reports whether the plane has answered that a machine does not exist. An unreachable plane gives other codes.
+func isMissingMachineError(err error) bool {
 	code := fault.CodeOf(err)
 	return code == wire.CodeNotFound || code == wire.CodeDeleted
 }
 
-// hintIgnoreMissing adds a hint if an earlier run of the same command may have removed the machine.
-func (s *Selection) hintIgnoreMissing(err error) error {
-	if !s.Spec.Destructive || !s.isList || !isMissing(err) {
+// withIgnoreMissingHint adds a hint if an earlier run of the same command may have removed the machine.
+func (s *Selection) withIgnoreMissingHint(err error) error {
+	if !s.Spec.Destructive || !s.printsList || !isMissingMachineError(err) {
 		return err
 	}
 	f := fault.Of(err)
@@ -267,39 +269,39 @@ func (s *Selection) listMatches(ctx context.Context, c *factory.Call) ([]lookup.
 
 	machines, err := s.listFromPlane(ctx, c, filter)
 	s.LoginExpired = s.Spec.LoginOptional && fault.CodeOf(err) == wire.CodeLoginRequired
-	needsOnlySSH := s.Spec.NeedsLink && !s.Spec.Destructive && !s.Spec.NeedsPlane
-	if f := fault.Of(err); f != nil && needsOnlySSH && (f.Exit == fault.Unreachable || s.LoginExpired) {
-		return s.listLocally(c, f)
+	needsOnlySSH := s.Spec.NeedsSSHLink && !s.Spec.Destructive && !s.Spec.NoOfflineSelection
+	if f := fault.Of(err); f != nil && needsOnlySSH && (f.ExitStatus == fault.Unreachable || s.LoginExpired) {
+		return s.selectFromLocalState(c, f)
 	}
 
 	return machines, err
 }
 
 func (s *Selection) listFromPlane(ctx context.Context, c *factory.Call, filter *wire.MachineFilter) ([]lookup.Machine, error) {
-	p, client, err := c.Factory.Connect()
+	p, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return nil, err
 	}
 
 	wide := *filter
-	wide.Except = "" // withoutExceptions checks them
+	wide.Except = "" // applyExceptFlag checks them
 	list, leftOut, err := s.matchingMachines(ctx, p, client, wide)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := s.checkSpelling(ctx, c.Call, client, *filter, len(list)); err != nil {
+	if err := s.checkSelectorTypos(ctx, c.Call, client, *filter, len(list)); err != nil {
 		return nil, err
 	}
 	if !s.Spec.ReadOnly && len(list) > 0 {
-		WarnOfFactFilter(c.Call, s.filter)
+		WarnIfSelectingByFacts(c.Call, s.filter)
 	}
-	if err := s.checkPatterns(ctx, client, list); err != nil {
+	if err := s.checkPatternsMatch(ctx, client, list); err != nil {
 		return nil, err
 	}
 
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachineSortKey) bool { return !p.Links().Has(m.ID) }) {
-		c.Factory.FetchTeam() // the planes of one command share their links
+		c.Factory.FetchTeamOnce() // the planes of one command share their links
 	}
 
 	machines, err := lookup.WithLinks(p, list)
@@ -310,11 +312,11 @@ func (s *Selection) listFromPlane(ctx context.Context, c *factory.Call, filter *
 	return machines, err
 }
 
-// withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
+// applyExceptFlag applies --except. A name that no machine has is an error, because the machine that the person meant
 // would be changed.
-func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, machines []lookup.Machine, find FindFunc) ([]lookup.Machine, error) {
+func (s *Selection) applyExceptFlag(ctx context.Context, c *factory.Call, machines []lookup.Machine, find FindFunc) ([]lookup.Machine, error) {
 	known := map[string]bool{}
-	for _, word := range s.machineArgs.Exact {
+	for _, word := range s.machineArgs.ExactNames {
 		known[word] = true
 	}
 
@@ -323,12 +325,12 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 		known[m.ID] = true
 	}
 
-	except := slices.Clone(s.except)
+	except := slices.Clone(s.exceptNames)
 	var unmatched []string
-	for _, word := range s.except {
+	for _, word := range s.exceptNames {
 		switch {
 		case known[word]:
-		case !nameset.IsPattern(word):
+		case !nameset.HasWildcard(word):
 			m, err := find(lookup.WithExactMatch(ctx), c, word)
 			if err != nil {
 				return nil, fmt.Errorf("--except: %w", err)
@@ -342,7 +344,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 	set := nameset.NewSet(except)
 	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) })
 	for _, pattern := range unmatched {
-		if err := s.checkExceptPattern(ctx, c, pattern, machines); err != nil {
+		if err := s.reportUnusedExcept(ctx, c, pattern, machines); err != nil {
 			return nil, err
 		}
 	}
@@ -350,9 +352,9 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 	return machines, nil
 }
 
-// withoutUnlinked applies --reachable.
-func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) []lookup.Machine {
-	if !s.onlyReachable {
+// applyReachableFlag applies --reachable.
+func (s *Selection) applyReachableFlag(c *command.Call, machines []lookup.Machine) []lookup.Machine {
+	if !s.onlyLinked {
 		return machines
 	}
 
@@ -368,7 +370,7 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 		return machines
 	}
 
-	c.Notef("skipped machines without a link: %s", NamesWithCount(left))
+	c.Notef("skipped machines without a link: %s", FoldedNamesWithCount(left))
 	if instead := withoutSSHHint(c, nameset.Summarize(left, len(left))); instead != "" && len(instead) < maxRepeatBytes {
 		c.Notef("without SSH: %s", instead)
 	}
@@ -376,13 +378,13 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	return machines
 }
 
-// ReportEmpty ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
+// HandleEmptySelection ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
 // success: in strict mode, with --ignore-missing, and after an earlier run has removed the machines.
-func (s *Selection) ReportEmpty(ctx context.Context, c *factory.Call) error {
+func (s *Selection) HandleEmptySelection(ctx context.Context, c *factory.Call) error {
 	if !s.strict && !s.Spec.Destructive && !s.IgnoreMissing {
-		return s.ErrNoMatch(ctx, c)
+		return s.NoMatchError(ctx, c)
 	}
-	return s.runList(ctx, c, nil, nil, nil)
+	return s.runMany(ctx, c, nil, nil, nil)
 }
 
 // matchingMachines returns the machines that a filter selects, and by ID why some of them must be left out.

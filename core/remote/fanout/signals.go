@@ -14,9 +14,9 @@ import (
 func cancelOnSignal(parent context.Context, c *command.Call) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	wake := make(chan os.Signal, 1)
-	signaled := signalContext{Context: ctx, cancel: cancel, caught: make(chan os.Signal, 1)}
+	signaled := signalContext{Context: ctx, cancel: cancel, caughtSignals: make(chan os.Signal, 1)}
 	stopWaking := c.Signals(wake, interrupt.Signals()...)
-	stopCatching := c.Signals(signaled.caught, interrupt.Signals()...)
+	stopCatching := c.Signals(signaled.caughtSignals, interrupt.Signals()...)
 	var wg sync.WaitGroup
 
 	wg.Go(func() {
@@ -38,13 +38,13 @@ func cancelOnSignal(parent context.Context, c *command.Call) (_ context.Context,
 // signalContext reports a signal as soon as it is delivered. A session can end before the goroutine that cancels has run.
 type signalContext struct {
 	context.Context
-	cancel context.CancelFunc
-	caught chan os.Signal // never drained
+	cancel        context.CancelFunc
+	caughtSignals chan os.Signal // never drained
 }
 
 // Err implements context.Context.
 func (s signalContext) Err() error {
-	if len(s.caught) > 0 {
+	if len(s.caughtSignals) > 0 {
 		s.cancel()
 	}
 	return s.Context.Err()

@@ -22,12 +22,12 @@ const (
 // lineBuffer is a writer that buffers its input and passes on only whole lines, so that machines cannot garble each
 // other's output. It is safe for concurrent use.
 type lineBuffer struct {
-	render func(dst, line []byte) []byte
-	out    io.Writer // receives only whole lines
+	renderLine func(dst, line []byte) []byte
+	out        io.Writer // receives only whole lines
 
-	mu      sync.Mutex
-	partial []byte // the unfinished last line; shorter than maxLine
-	err     error
+	mu          sync.Mutex
+	partialLine []byte // the unfinished last line; shorter than maxLine
+	err         error
 }
 
 func (l *lineBuffer) Write(p []byte) (int, error) {
@@ -36,7 +36,7 @@ func (l *lineBuffer) Write(p []byte) (int, error) {
 
 	var batch []byte
 	pass := func(line []byte) {
-		if batch = l.render(batch, line); len(batch) >= maxWriteBatch {
+		if batch = l.renderLine(batch, line); len(batch) >= maxWriteBatch {
 			l.emit(batch)
 			batch = batch[:0]
 		}
@@ -49,14 +49,14 @@ func (l *lineBuffer) Write(p []byte) (int, error) {
 			line, whole = p[:i+1], true
 		}
 
-		if remaining := maxLine - len(l.partial); len(line) > remaining {
+		if remaining := maxLine - len(l.partialLine); len(line) > remaining {
 			line, whole = line[:remaining], true
 		}
 
 		p = p[len(line):]
-		if len(l.partial) > 0 || !whole {
-			l.partial = append(l.partial, line...)
-			line = l.partial
+		if len(l.partialLine) > 0 || !whole {
+			l.partialLine = append(l.partialLine, line...)
+			line = l.partialLine
 		}
 
 		if !whole && len(line) < maxLine {
@@ -65,11 +65,11 @@ func (l *lineBuffer) Write(p []byte) (int, error) {
 
 		cut := len(line)
 		if line[cut-1] != '\n' {
-			cut = wholeRunesLen(line)
+			cut = completeUTF8Len(line)
 		}
 
 		pass(line[:cut])
-		l.partial = append(l.partial[:0], line[cut:]...)
+		l.partialLine = append(l.partialLine[:0], line[cut:]...)
 	}
 
 	if len(batch) > 0 {
@@ -92,15 +92,15 @@ func (l *lineBuffer) emit(b []byte) {
 func (l *lineBuffer) Flush() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.partial) > 0 {
-		l.emit(l.render(nil, l.partial))
-		l.partial = nil
+	if len(l.partialLine) > 0 {
+		l.emit(l.renderLine(nil, l.partialLine))
+		l.partialLine = nil
 	}
 	return l.err
 }
 
-// wholeRunesLen returns the length of b, excluding any incomplete UTF-8 sequence at the end.
-func wholeRunesLen(b []byte) int {
+// completeUTF8Len returns the length of b, excluding any incomplete UTF-8 sequence at the end.
+func completeUTF8Len(b []byte) int {
 	for i := 1; i < utf8.UTFMax && i < len(b); i++ {
 		if at := len(b) - i; utf8.RuneStart(b[at]) {
 			if !utf8.FullRune(b[at:]) {
@@ -135,12 +135,12 @@ func jsonRenderer(m lookup.Machine, stream string, strict bool) func(dst, line [
 		if o.DataB64 != nil && !strict {
 			o.Data = ""
 		}
-		return appendJSON(dst, o)
+		return appendJSONLine(dst, o)
 	}
 }
 
-// appendJSON appends v to dst as one line of JSON.
-func appendJSON(dst []byte, v any) []byte {
+// appendJSONLine appends v to dst as one line of JSON.
+func appendJSONLine(dst []byte, v any) []byte {
 	b := bytes.NewBuffer(dst)
 	if err := command.WriteJSON(b, v, false); err != nil {
 		panic(err) // cannot happen: documents contain only strings and numbers

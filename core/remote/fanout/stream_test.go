@@ -16,15 +16,15 @@ import (
 
 func TestLinesOfMachinesDoNotMix(t *testing.T) {
 	line := strings.Repeat("x", 100)
-	u := &use{spec: Spec{StreamsOutput: true}, machines: machines(8), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{StreamsOutput: true}, machines: machines(8), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		for range 200 {
 			for _, part := range []string{o.Name, line[:50], line[50:] + "\n"} { // write each line in pieces, as it arrives over a network
-				if _, err := io.WriteString(o.Out, part); err != nil {
+				if _, err := io.WriteString(o.RawOut, part); err != nil {
 					return Outcome{}, err
 				}
 			}
 		}
-		_, err := io.WriteString(o.Err, "no line break")
+		_, err := io.WriteString(o.RawErr, "no line break")
 		return Outcome{}, err
 	}}
 
@@ -42,15 +42,15 @@ func TestLinesOfMachinesDoNotMix(t *testing.T) {
 }
 
 func TestOutputIsPrintedAsJSONLines(t *testing.T) {
-	u := &use{spec: Spec{StreamsOutput: true, FailureExit: fault.ExecFailure}, machines: machines(2), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
+	u := &use{spec: CommandSpec{StreamsOutput: true, FailureExitCode: fault.ExecFailure}, machines: machines(2), do: func(_ context.Context, o *MachineCall) (Outcome, error) {
 		if o.Name == "box-1" {
 			return Outcome{}, fault.New(fault.NotFound, "no_destination", "no SSH destination is known for box-1").WithHint("fleet host link box-1 HOST")
 		}
-		io.WriteString(o.Out, "one\ntwo <&> \u2028\n")
-		io.WriteString(o.Err, "to stderr\n")
-		o.Out.Write([]byte{0xff, 0, '\n', 'e', 'n', 'd'})
+		io.WriteString(o.RawOut, "one\ntwo <&> \u2028\n")
+		io.WriteString(o.RawErr, "to stderr\n")
+		o.RawOut.Write([]byte{0xff, 0, '\n', 'e', 'n', 'd'})
 		o.Notef("a notice")
-		return Outcome{Exit: 7}, nil
+		return Outcome{ExitCode: 7}, nil
 	}}
 
 	out, errOut, exit := u.run(t, "--all --jsonl --parallel 1")
@@ -71,12 +71,12 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 // A long line is split between two characters, never inside a character.
 func TestLongLineIsSplit(t *testing.T) {
 	var got bytes.Buffer
-	l := &lineBuffer{render: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
+	l := &lineBuffer{renderLine: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
 	text := strings.Repeat("äöü€𝄞", 30_000)
 	for i := 0; i < len(text); i += 1000 {
 		l.Write([]byte(text[i:min(i+1000, len(text))]))
-		if len(l.partial) >= maxLine {
-			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.partial), maxLine)
+		if len(l.partialLine) >= maxLine {
+			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.partialLine), maxLine)
 		}
 	}
 
@@ -107,8 +107,8 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 		}
 
 		var got, human bytes.Buffer
-		l := &lineBuffer{render: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
-		h := &lineBuffer{render: prefixRenderer("m"), out: &human}
+		l := &lineBuffer{renderLine: jsonRenderer(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
+		h := &lineBuffer{renderLine: prefixRenderer("m"), out: &human}
 		for rest := data; len(rest) > 0; {
 			n := min(step, len(rest))
 			for _, w := range []*lineBuffer{l, h} {

@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// textResults is wire.Results in strict mode, for a command that has output.
-type textResults struct {
+// strictResultsDoc is wire.Results in strict mode, for a command that has output.
+type strictResultsDoc struct {
 	wire.Results
-	List []textResult `json:"results"`
+	List []strictResultDoc `json:"results"`
 }
 
-// textResult always has both streams as strings. The _b64 fields have the exact bytes of a stream that is not UTF-8.
-type textResult struct {
+// strictResultDoc always has both streams as strings. The _b64 fields have the exact bytes of a stream that is not UTF-8.
+type strictResultDoc struct {
 	wire.Result
 	Stdout    string `json:"stdout"`
 	StdoutB64 []byte `json:"stdout_b64,omitempty"`
@@ -23,33 +23,33 @@ type textResult struct {
 	StderrB64 []byte `json:"stderr_b64,omitempty"`
 }
 
-func (r *Report) printResults(c *command.Call, doc wire.Results) error {
+func (r *Reporter) printResultsJSON(c *command.Call, doc wire.Results) error {
 	if c.Strict {
 		r.warnOfCutOutput(c, doc.Results)
 	}
 	if !c.Strict || !r.layout.StreamsOutput {
 		return c.PrintJSON(doc)
 	}
-	list := make([]textResult, len(doc.Results))
+	list := make([]strictResultDoc, len(doc.Results))
 	for i, result := range doc.Results {
 		list[i].Result = result
 		list[i].Stdout, list[i].StdoutB64 = toValidUTF8(string(result.Stdout))
 		list[i].Stderr, list[i].StderrB64 = toValidUTF8(string(result.Stderr))
 	}
-	return c.PrintJSON(textResults{Results: doc, List: list})
+	return c.PrintJSON(strictResultsDoc{Results: doc, List: list})
 }
 
 // warnOfCutOutput is for scripts that do not read output_cut. The results are in the order of the rows.
-func (r *Report) warnOfCutOutput(c *command.Call, results []wire.Result) {
+func (r *Reporter) warnOfCutOutput(c *command.Call, results []wire.Result) {
 	var cut []string
 	for i, result := range results {
 		if result.OutputCut {
-			cut = append(cut, r.Label(r.rows[i].machine))
+			cut = append(cut, r.MachineLabel(r.rows[i].machine))
 		}
 	}
 	if len(cut) > 0 {
 		c.Notef("fleet: warning: the output of %s is incomplete, because --json keeps at most %d MiB per stream and %d MiB in total; use --jsonl",
-			NamesWithCount(cut), maxCollected>>20, maxCollectedTotal>>20)
+			FoldedNamesWithCount(cut), maxCollected>>20, maxCollectedTotal>>20)
 	}
 }
 

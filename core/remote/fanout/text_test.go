@@ -28,12 +28,12 @@ func TestStrictOutputIsAlwaysAString(t *testing.T) {
 		tc.call.Stdout = command.NewText(&out)
 		tc.call.Stderr = command.NewText(&out)
 		tc.call.Getenv = func(string) string { return "" }
-		report := NewReport(factory.CallOf(&tc.call), []lookup.Machine{{ID: "m_a"}}, Layout{StreamsOutput: true})
-		one, flush := report.MachineCall(0)
-		one.Out.Write([]byte(latin1))
+		report := NewReporter(factory.CallOf(&tc.call), []lookup.Machine{{ID: "m_a"}}, Layout{StreamsOutput: true})
+		one, flush := report.NewMachineCall(0)
+		one.RawOut.Write([]byte(latin1))
 		flush()
-		report.Add(0, Result{})
-		if err := report.Finish(SummaryOptions{}); err != nil {
+		report.AddResult(0, Result{})
+		if err := report.PrintSummary(SummaryOptions{}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -52,7 +52,7 @@ func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
 		want      bool
 	}{
 		"time limit":                 {Selection{}, timedOut, true},
-		"time limit of a wait":       {Selection{Spec: Spec{WaitsForMachines: true}}, notYet, false},
+		"time limit of a wait":       {Selection{Spec: CommandSpec{WaitsForMachines: true}}, notYet, false},
 		"strict time limit":          {Selection{strict: true}, timedOut, false},
 		"strict, the command said 8": {Selection{strict: true}, wire.Result{Exit: 8}, true},
 		"strict, unreachable":        {Selection{strict: true}, wire.Result{Error: &wire.CLIErrorDetail{Exit: fault.Unreachable}}, true},
@@ -71,14 +71,14 @@ func TestStrictJSONWarnsOfCutOutput(t *testing.T) {
 		var notes strings.Builder
 		call := &command.Call{JSON: true, Strict: row.strict, Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes),
 			Getenv: func(string) string { return "" }}
-		report := NewReport(factory.CallOf(call), []lookup.Machine{{ID: "m_b", Name: "web"}, {ID: "m_a", Name: "db"}}, Layout{StreamsOutput: true})
-		one, flush := report.MachineCall(0)
-		one.Out.Write(bytes.Repeat([]byte("x"), row.size))
+		report := NewReporter(factory.CallOf(call), []lookup.Machine{{ID: "m_b", Name: "web"}, {ID: "m_a", Name: "db"}}, Layout{StreamsOutput: true})
+		one, flush := report.NewMachineCall(0)
+		one.RawOut.Write(bytes.Repeat([]byte("x"), row.size))
 		flush()
-		report.Add(0, Result{})
-		report.Add(1, Result{})
+		report.AddResult(0, Result{})
+		report.AddResult(1, Result{})
 
-		err := report.Finish(SummaryOptions{})
+		err := report.PrintSummary(SummaryOptions{})
 		warned := strings.Contains(notes.String(), "output of "+one.Name+" is incomplete") && strings.Contains(notes.String(), "--jsonl")
 		if err != nil || warned != row.warns {
 			t.Errorf("%+v: got %q, %v", row, notes.String(), err)

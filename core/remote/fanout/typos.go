@@ -16,19 +16,19 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 )
 
-// CheckSelector reports the labels, facts and releases of a filter that no machine has, and its near misses. A condition such as
+// CheckSelectorTypos reports the labels, facts and releases of a filter that no machine has, and its near misses. A condition such as
 // name!=web-1 would otherwise silently select every machine. "found" is the number of selected machines.
 //
 // An unknown label or fact is an error in strict mode, and otherwise a warning. --ignore-missing accepts it, unless it is a near
 // miss. An unknown release is always a warning, because it may be on its way.
-func CheckSelector(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
-	if err := checkKeys(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
+func CheckSelectorTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
+	if err := checkUnknownKeys(ctx, c, client, f, found, HasIgnoreMissingFlag(c)); err != nil {
 		return err
 	}
-	if err := checkFilterValues(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
+	if err := checkValueTypos(ctx, c, client, f, found, HasIgnoreMissingFlag(c)); err != nil {
 		return err
 	}
-	return checkExceptedNames(ctx, c, client, f)
+	return checkExceptTypos(ctx, c, client, f)
 }
 
 // unknownKey describes a key that no machine has.
@@ -37,12 +37,12 @@ type unknownKey struct {
 	isNearMiss bool
 }
 
-// checkKeys is the part of CheckSelector that concerns keys.
-func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
+// checkUnknownKeys is the part of CheckSelectorTypos that concerns keys.
+func checkUnknownKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
 	facts, _ := wire.ParseFactConditions(f.Facts) // FilterFromFlags has checked both
 	releases, _ := wire.ParseReleaseConditions(f.Releases)
-	badLabels, labelsErr := unknownLabels(ctx, client, f.Selector, found)
-	badFacts, factsErr := unknownKeys(ctx, client, "fact", keysToVerify(facts, found), func(m wire.Machine) []string {
+	badLabels, labelsErr := findUnknownLabelKeys(ctx, client, f.Selector, found)
+	badFacts, factsErr := findUnknownKeys(ctx, client, "fact", keysToVerify(facts, found), func(m wire.Machine) []string {
 		return slices.Collect(maps.Keys(m.Facts))
 	})
 	problems := slices.DeleteFunc(slices.Concat(badLabels, badFacts), func(p unknownKey) bool { return ignoresMissing && !p.isNearMiss })
@@ -54,7 +54,7 @@ func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client,
 		return problems[0].asError()
 	}
 
-	badReleases, _ := unknownKeys(ctx, client, "release", keysToVerify(releases, found), func(m wire.Machine) (names []string) {
+	badReleases, _ := findUnknownKeys(ctx, client, "release", keysToVerify(releases, found), func(m wire.Machine) (names []string) {
 		for _, r := range m.Releases {
 			names = append(names, r.Name)
 		}
@@ -68,31 +68,31 @@ func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client,
 	return nil
 }
 
-// RequireKnownKeys returns the error of CheckSelector for an unknown key, for a command that must fail before it knows its machines.
-func RequireKnownKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
+// RequireKnownKeysIfStrict returns the error of CheckSelectorTypos for an unknown key, for a command that must fail before it knows its machines.
+func RequireKnownKeysIfStrict(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
 	if !c.Strict {
 		return nil
 	}
 	f.Releases = ""
-	return checkKeys(ctx, c, client, f, 0, IgnoresMissing(c))
+	return checkUnknownKeys(ctx, c, client, f, 0, HasIgnoreMissingFlag(c))
 }
 
-// WarnOfTypos is CheckSelector for a list, which has passed RequireKnownKeys. It only warns, even in strict mode.
+// WarnOfTypos is CheckSelectorTypos for a list, which has passed RequireKnownKeysIfStrict. It only warns, even in strict mode.
 func WarnOfTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
 	lenient := *c
 	lenient.Strict = false
-	return CheckSelector(ctx, &lenient, client, f, found)
+	return CheckSelectorTypos(ctx, &lenient, client, f, found)
 }
 
-// CheckReleaseSelection is CheckSelector for a release, which selects its machines by their signed entries.
-func CheckReleaseSelection(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
-	if err := RequireKnownKeys(ctx, c, client, f); err != nil {
+// CheckReleaseSelectorTypos is CheckSelectorTypos for a release, which selects its machines by their signed entries.
+func CheckReleaseSelectorTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
+	if err := RequireKnownKeysIfStrict(ctx, c, client, f); err != nil {
 		return err
 	}
-	if err := checkConditions(ctx, c, client, valueConditions(f, true), f); err != nil {
+	if err := checkNearMisses(ctx, c, client, labelAndFactConditions(f, true), f); err != nil {
 		return err
 	}
-	return checkExceptedNames(ctx, c, client, f)
+	return checkExceptTypos(ctx, c, client, f)
 }
 
 const codeUnknownKey = "unknown_key"
@@ -117,9 +117,9 @@ func keysToVerify(conditions wire.Selector, found int) (keys []string) {
 
 var errAllKeysSeen = errors.New("each key was seen on a machine")
 
-// unknownKeys describes the keys that no machine has. It reads machines until it has seen each key, because the plane
+// findUnknownKeys describes the keys that no machine has. It reads machines until it has seen each key, because the plane
 // indexes only labels.
-func unknownKeys(
+func findUnknownKeys(
 	ctx context.Context, client *planeclient.Client, kind string, keys []string, keysOf func(wire.Machine) []string,
 ) (problems []unknownKey, err error) {
 	if len(keys) == 0 {
@@ -151,7 +151,7 @@ func unknownKeys(
 }
 
 func describeUnknownKey(kind, key string, known []string) unknownKey {
-	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool { return !nameset.IsSimilarKey(key, other) })
+	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool { return !nameset.IsSimilarLabelKey(key, other) })
 	problem := unknownKey{"no machine has the " + kind + " " + key, len(similar) > 0}
 	if !problem.isNearMiss {
 		similar = command.Nearest(key, known)
@@ -172,8 +172,8 @@ func labelTerms(selector string) wire.Selector {
 	return terms
 }
 
-// unknownLabels describes the keys of a selector that no machine has.
-func unknownLabels(ctx context.Context, client *planeclient.Client, selector string, found int) (problems []unknownKey, err error) {
+// findUnknownLabelKeys describes the keys of a selector that no machine has.
+func findUnknownLabelKeys(ctx context.Context, client *planeclient.Client, selector string, found int) (problems []unknownKey, err error) {
 	terms := slices.DeleteFunc(labelTerms(selector), func(t wire.SelectorTerm) bool { return found > 0 && !t.Negated }) // a selected machine has the key
 	if len(terms) == 0 {
 		return nil, nil

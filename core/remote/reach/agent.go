@@ -62,20 +62,20 @@ func (a *Agent) Close() {
 // WasNeverReached reports whether it is certain that no request has reached the machine so far.
 func (a *Agent) WasNeverReached() bool {
 	l, isLink := a.Target.(*linkedTarget)
-	return isLink && !l.reached.Load()
+	return isLink && !l.machineReached.Load()
 }
 
-// ReportConnection tells the person that the connection is lost or restored.
-func (a *Agent) ReportConnection(text string) {
+// PrintConnectionNotice tells the person that the connection is lost or restored.
+func (a *Agent) PrintConnectionNotice(text string) {
 	a.MachineCall.Notef("fleet: %s: %s", a.Target.Name(), text)
 }
 
-// SSHSession returns the settings for sessions in the machine's SSH configuration.
-func (a *Agent) SSHSession() sshconfig.Session {
+// SSHSessionOptions returns the settings for sessions in the machine's SSH configuration.
+func (a *Agent) SSHSessionOptions() sshconfig.SessionOptions {
 	if l, ok := a.Target.(*linkedTarget); ok {
-		return l.resolver.Session(l.route.Target)
+		return l.resolver.SessionOptions(l.route.Target)
 	}
-	return sshconfig.Session{Env: map[string]string{}, AgentSocket: a.MachineCall.Getenv("SSH_AUTH_SOCK")}
+	return sshconfig.SessionOptions{Env: map[string]string{}, SSHAgentSocket: a.MachineCall.Getenv("SSH_AUTH_SOCK")}
 }
 
 // Person waits at a terminal while a command reconnects. The methods are safe for concurrent use.
@@ -93,9 +93,9 @@ func (a *Agent) SetPerson(p Person) {
 	}
 }
 
-// CurrentName returns the word that selects this machine now: its name, or its ID if the name has moved while the
+// CurrentNameOrID returns the word that selects this machine now: its name, or its ID if the name has moved while the
 // command ran. It reads only this workstation's state, so that leaving a session never waits for the network.
-func (a *Agent) CurrentName() string {
+func (a *Agent) CurrentNameOrID() string {
 	name, id := a.Target.Name(), a.MachineCall.ID
 	fresh := factory.New(a.MachineCall.WithContext(context.WithoutCancel(a.MachineCall.Context()))) // the command's factory caches names
 	defer fresh.Close()

@@ -14,43 +14,43 @@ import (
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
-// IfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
+// WithAgentIfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
 // connected to the machine.
-func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(*agentclient.Client)) {
+func WithAgentIfConnected(ctx context.Context, c *factory.Call, machine string, ask func(*agentclient.Client)) {
 	link, found, _ := localstate.FindLink(StoredLinks(c), machine, true)
 	o, err := mux.OptionsOf(c)
 	if !found || err != nil || o.Private {
 		return
 	}
 
-	host, err := mux.Running(ctx, o)
+	host, err := mux.ConnectIfRunning(ctx, o)
 	if host == nil || err != nil {
 		return
 	}
 	defer host.Close()
 
 	status, err := host.Call(ctx, mux.Hello{Op: mux.OpStatus})
-	if err != nil || status.Mux == nil || !slices.ContainsFunc(status.Mux.Connections, func(conn wire.MuxConnection) bool {
-		return conn.State == wire.MuxConnected && slices.Contains(conn.Machines, link.Machine)
+	if err != nil || status.MuxStatus == nil || !slices.ContainsFunc(status.MuxStatus.Connections, func(conn wire.MuxConnection) bool {
+		return conn.State == wire.MuxConnected && slices.Contains(conn.Machines, link.MachineID)
 	}) {
 		return
 	}
 
 	s := &muxHandle{newResolver: unattendedResolver, mux: host}
-	t, err := s.openLink(sudo.WithoutPrompts(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	t, err := s.openLink(sudo.WithoutPrompts(ctx), c, lookup.Machine{ID: link.MachineID, Name: link.MachineName, Link: &link})
 	if err != nil {
 		return
 	}
 	defer t.Close()
 
-	t.(*linkedTarget).connector = routelessConnector{host}
+	t.(*linkedTarget).connector = reuseOnlyConnector{host}
 	a := agentclient.New(t)
 	defer a.Close()
 	ask(a)
 }
 
-// routelessConnector is a Connector that withholds the SSH configuration, so the mux cannot open a new connection.
-type routelessConnector struct{ Connector }
+// reuseOnlyConnector is a Connector that withholds the SSH configuration, so the mux cannot open a new connection.
+type reuseOnlyConnector struct{ Connector }
 
 // StoredLinks returns the links of the current plane, or nil if they cannot be read.
 func StoredLinks(c *factory.Call) []localstate.Link {
@@ -62,6 +62,6 @@ func StoredLinks(c *factory.Call) []localstate.Link {
 	return links
 }
 
-func (w routelessConnector) Do(ctx context.Context, h mux.Hello, _ mux.RouteFunc) (net.Conn, *mux.Answer, error) {
+func (w reuseOnlyConnector) Do(ctx context.Context, h mux.Hello, _ mux.RouteFunc) (net.Conn, *mux.Answer, error) {
 	return w.Connector.Do(ctx, h, nil)
 }

@@ -19,24 +19,24 @@ import (
 // nothing on that stream. If the name has not moved, the command's first request takes over the stream or the error, so
 // that the host sees only one login.
 
-// earlyLink is the result of muxHandle.newLinkedTarget for the machine that a name meant before the check.
-type earlyLink struct {
-	link   localstate.Link
-	target *linkedTarget
-	err    error
+// speculativeLink is the result of muxHandle.newLinkedTarget for the machine that a name meant before the check.
+type speculativeLink struct {
+	link       localstate.Link
+	target     *linkedTarget
+	resolveErr error
 }
 
-func (e *earlyLink) matches(l *localstate.Link) bool {
-	return l != nil && l.Machine == e.link.Machine && l.InstallationKey() == e.link.InstallationKey() &&
+func (e *speculativeLink) matches(l *localstate.Link) bool {
+	return l != nil && l.MachineID == e.link.MachineID && l.InstallationKey() == e.link.InstallationKey() &&
 		slices.Equal(l.DestinationArgs(), e.link.DestinationArgs())
 }
 
-var errNamesUnchecked = errors.New("the mux does not wait for the depot")
+var errNeedsNameCheck = errors.New("the mux does not wait for the depot")
 
-// checkName implements Reach.CheckName.
-func (s *muxHandle) checkName(ctx context.Context, c *factory.Call, word string) error {
+// checkNameWhileDialing implements Reach.CheckNameWhileDialing.
+func (s *muxHandle) checkNameWhileDialing(ctx context.Context, c *factory.Call, word string) error {
 	p, err := c.Factory.Plane()
-	if err != nil || !c.Factory.MustCheckNames(p) { // Find reports the errors that this function ignores
+	if err != nil || !c.Factory.NeedsNameSync(p) { // Find reports the errors that this function ignores
 		return nil
 	}
 
@@ -45,7 +45,7 @@ func (s *muxHandle) checkName(ctx context.Context, c *factory.Call, word string)
 		return nil
 	}
 	if s.muxClient != nil {
-		return errNamesUnchecked
+		return errNeedsNameCheck
 	}
 
 	mayRelay := p.Relays().Get(before.ID) != nil // for example because the host refuses the user's login
@@ -53,73 +53,73 @@ func (s *muxHandle) checkName(ctx context.Context, c *factory.Call, word string)
 		return nil
 	}
 
-	early := &earlyLink{link: *before.Link}
-	c.Factory.CheckNames(p, func() <-chan struct{} {
-		if early.target, early.err = s.newLinkedTarget(ctx, c, before); early.err != nil {
+	early := &speculativeLink{link: *before.Link}
+	c.Factory.SyncNames(p, func() <-chan struct{} {
+		if early.target, early.resolveErr = s.newLinkedTarget(ctx, c, before); early.resolveErr != nil {
 			failed := make(chan struct{})
 			close(failed)
 			return failed
 		}
-		return early.target.dialEarly(ctx)
+		return early.target.startSpeculativeDial(ctx)
 	})
 
-	s.earlyLink.Store(early)
-	c.AtEnd(s.dropEarlyLink)
+	s.speculativeLink.Store(early)
+	c.AtEnd(s.closeSpeculativeLink)
 
 	now, after, _ := c.Factory.FindStoredMachine(word)
 	if !early.matches(after.Link) {
-		s.dropEarlyLink()
-	} else if early.err == nil && now.Team().Revision != p.Team().Revision {
-		early.target.earlyStream.Load().pinsMayDiffer = true
+		s.closeSpeculativeLink()
+	} else if early.resolveErr == nil && now.Team().Revision != p.Team().Revision {
+		early.target.speculativeStream.Load().pinsMayHaveChanged = true
 	}
 
 	return nil
 }
 
-// takeEarlyLink returns the early link if it leads to l, or nil.
-func (s *muxHandle) takeEarlyLink(l *localstate.Link) *earlyLink {
-	if early := s.earlyLink.Load(); early != nil && early.matches(l) {
-		return s.earlyLink.Swap(nil)
+// takeSpeculativeLink returns the early link if it leads to l, or nil.
+func (s *muxHandle) takeSpeculativeLink(l *localstate.Link) *speculativeLink {
+	if early := s.speculativeLink.Load(); early != nil && early.matches(l) {
+		return s.speculativeLink.Swap(nil)
 	}
 	return nil
 }
 
-func (s *muxHandle) dropEarlyLink() {
-	if early := s.earlyLink.Swap(nil); early != nil && early.err == nil {
+func (s *muxHandle) closeSpeculativeLink() {
+	if early := s.speculativeLink.Swap(nil); early != nil && early.resolveErr == nil {
 		early.target.Close()
 	}
 }
 
-// earlyStream is a request for a stream that runs in the background.
-type earlyStream struct {
+// speculativeStream is a request for a stream that runs in the background.
+type speculativeStream struct {
 	cancel context.CancelFunc
-	// pinsMayDiffer means that the team's directory has changed since the request began.
-	pinsMayDiffer bool
+	// pinsMayHaveChanged means that the team's directory has changed since the request began.
+	pinsMayHaveChanged bool
 
-	done   chan struct{} // closed when the following fields are set
-	conn   net.Conn
-	answer *mux.Answer
-	err    error
+	done      chan struct{} // closed when the following fields are set
+	conn      net.Conn
+	muxAnswer *mux.Answer
+	err       error
 }
 
-// dialEarly requests a stream, and returns a channel that is closed when the request ends.
-func (t *linkedTarget) dialEarly(ctx context.Context) <-chan struct{} {
+// startSpeculativeDial requests a stream, and returns a channel that is closed when the request ends.
+func (t *linkedTarget) startSpeculativeDial(ctx context.Context) <-chan struct{} {
 	ctx, cancel := context.WithCancel(ctx)
-	e := &earlyStream{cancel: cancel, done: make(chan struct{})}
-	t.earlyStream.Store(e)
+	e := &speculativeStream{cancel: cancel, done: make(chan struct{})}
+	t.speculativeStream.Store(e)
 
-	h := t.hello
+	h := t.helloTemplate
 	h.Op = mux.OpStream
 	go func() { // send or Close waits for this goroutine
 		defer close(e.done)
-		e.conn, e.answer, e.err = t.connector.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+		e.conn, e.muxAnswer, e.err = t.connector.Do(ctx, h, func() *sshconfig.Chain { return t.route })
 	}()
 
 	return e.done
 }
 
 // discard cancels the request, and closes its stream. e can be nil.
-func (e *earlyStream) discard() {
+func (e *speculativeStream) discard() {
 	if e == nil {
 		return
 	}
@@ -130,9 +130,9 @@ func (e *earlyStream) discard() {
 	}
 }
 
-// send sends one request to the mux, unless dialEarly has already sent it.
-func (t *linkedTarget) send(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
-	e := t.earlyStream.Swap(nil)
+// sendToMux sends one request to the mux, unless startSpeculativeDial has already sent it.
+func (t *linkedTarget) sendToMux(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+	e := t.speculativeStream.Swap(nil)
 	if e != nil && h.Op == mux.OpStream {
 		select {
 		case <-e.done:
@@ -142,8 +142,8 @@ func (t *linkedTarget) send(ctx context.Context, h mux.Hello) (net.Conn, *mux.An
 		}
 
 		dependsOnPins := e.err == nil || strings.HasPrefix(fault.CodeOf(e.err), "host_key")
-		if !dependsOnPins || !e.pinsMayDiffer {
-			return e.conn, e.answer, e.err
+		if !dependsOnPins || !e.pinsMayHaveChanged {
+			return e.conn, e.muxAnswer, e.err
 		}
 	}
 

@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// maxEnvFile is the maximum size of an --env-file, in bytes.
-const maxEnvFile = 1 << 20
+// maxEnvFileBytes is the maximum size of an --env-file, in bytes.
+const maxEnvFileBytes = 1 << 20
 
 // readEnvFile reads variables from the named file into env. The name "-" means standard input.
 func readEnvFile(c *command.Call, name string, env map[string]string) error {
 	if name == "-" {
-		return parseEnv(c.Input(), "standard input", env)
+		return parseEnv(c.InterruptibleStdin(), "standard input", env)
 	}
-	f, err := textfile.Open(c.ResolvePath(name))
+	f, err := textfile.OpenInterruptible(c.ResolvePath(name))
 	if err != nil {
 		return fmt.Errorf("cannot read variables: %w", err)
 	}
@@ -31,12 +31,12 @@ func readEnvFile(c *command.Call, name string, env map[string]string) error {
 // because values may be secret. It rejects an oversized file, because truncating the file would silently
 // change the environment.
 func parseEnv(r io.Reader, name string, env map[string]string) error {
-	text, err := io.ReadAll(io.LimitReader(r, maxEnvFile+1))
+	text, err := io.ReadAll(io.LimitReader(r, maxEnvFileBytes+1))
 	if err != nil {
 		return fmt.Errorf("cannot read variables: %w", err)
 	}
-	if len(text) > maxEnvFile {
-		return fault.Usagef("%s: more than %d bytes of variables", name, maxEnvFile)
+	if len(text) > maxEnvFileBytes {
+		return fault.Usagef("%s: more than %d bytes of variables", name, maxEnvFileBytes)
 	}
 
 	n := 0

@@ -24,7 +24,7 @@ func TestParseEnv(t *testing.T) {
 
 	for _, text := range []string{"A=1\nsecret", "A=1\n=secret", "A=1\ndeclare -x B=1", "A=1\n$env:B=1"} {
 		err := parseEnv(strings.NewReader(text), "f", env)
-		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).Exit != fault.Usage {
+		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf(`%q: parseEnv: got %v, want an error, error "f: line 2 is not K=V" and exit fault.Usage`, text, err)
 		}
 	}

@@ -26,19 +26,19 @@ import (
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
 	s := &muxHandle{newResolver: (*factory.Factory).SSHResolver}
-	return Reach{Find: fanout.FindLinked, CheckName: s.checkName, Open: s.openLink, OpenRelay: s.openRelay}
+	return Reach{Find: fanout.ResolveMachine, CheckNameWhileDialing: s.checkNameWhileDialing, Open: s.openLink, OpenRelay: s.openRelay}
 }
 
 // muxHandle is a reference-counted handle to the mux, shared by all of a command's targets.
 type muxHandle struct {
-	newResolver  func(*factory.Factory) sshconfig.Resolver
-	resolverOnce sync.Once
-	resolver     sshconfig.Resolver // see muxHandle.resolverFor
-	muxClient    MuxClient          // set only when the mux itself runs the command for a client
-	earlyLink    atomic.Pointer[earlyLink]
+	newResolver     func(*factory.Factory) sshconfig.Resolver
+	resolverOnce    sync.Once
+	resolver        sshconfig.Resolver // see muxHandle.sharedResolver
+	muxClient       MuxClient          // set only when the mux itself runs the command for a client
+	speculativeLink atomic.Pointer[speculativeLink]
 
 	mu   sync.Mutex
-	mux  *mux.Server
+	mux  *mux.Client
 	refs int
 }
 
@@ -49,8 +49,8 @@ func unattendedResolver(f *factory.Factory) sshconfig.Resolver {
 	return r
 }
 
-// resolverFor returns the same resolver for all machines of a command, so that it reads the configuration once.
-func (s *muxHandle) resolverFor(c *factory.Call) sshconfig.Resolver {
+// sharedResolver returns the same resolver for all machines of a command, so that it reads the configuration once.
+func (s *muxHandle) sharedResolver(c *factory.Call) sshconfig.Resolver {
 	s.resolverOnce.Do(func() {
 		s.resolver = s.newResolver(c.Factory)
 		s.resolver.TransportRules = sync.OnceValues(s.resolver.TransportRules)
@@ -115,12 +115,12 @@ func (s *muxHandle) release() error {
 // openLink returns a Target that reaches m through the SSH destination stored for it.
 func (s *muxHandle) openLink(ctx context.Context, c *factory.Call, m lookup.Machine) (_ Target, err error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestinationError(c, m)
+		return nil, fanout.NoSSHDestinationError(c, m)
 	}
 
 	var t *linkedTarget
-	if early := s.takeEarlyLink(m.Link); early != nil {
-		t, err = early.target, early.err
+	if early := s.takeSpeculativeLink(m.Link); early != nil {
+		t, err = early.target, early.resolveErr
 	} else {
 		t, err = s.newLinkedTarget(ctx, c, m)
 	}
@@ -144,25 +144,25 @@ func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m look
 
 	l := m.Link
 	if s.muxClient != nil {
-		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.muxClient.IsConnected(d.Host) {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.muxClient.HasConnToAlias(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
 
-	route, err := l.ResolveChain(ctx, s.resolverFor(c))
+	route, err := l.ResolveChain(ctx, s.sharedResolver(c))
 	if err != nil {
 		return nil, err
 	}
 
-	explainRoute(c.Call, route)
-	key, err := mux.KeyOf(route)
+	logRouteIfVerbose(c.Call, route)
+	key, err := mux.RouteKeyOf(route)
 	if err != nil {
 		return nil, err
 	}
 
 	questions := ""
 	if route.FirstHop().ProxyCommand != "" && s.muxClient == nil && !sudo.PromptsDisabled(ctx) {
-		if questions, err = c.Factory.QuestionSocket(); err != nil {
+		if questions, err = c.Factory.AskpassSocket(); err != nil {
 			return nil, err
 		}
 	}
@@ -173,28 +173,28 @@ func (s *muxHandle) newLinkedTarget(ctx context.Context, c *factory.Call, m look
 	}
 
 	hello := mux.Hello{
-		Key:       key,
-		Host:      l.Host,
-		Plane:     p.URL(),
-		Machine:   l.Machine,
-		DataDir:   l.DataDir,
-		Runtime:   l.RuntimeDir,
-		Person:    p.Login().Person(),
-		Sudo:      l.UsesSudo(),
-		Questions: questions,
-		Banners:   c.Factory.Banners(),
-		Updates:   cmdflags.GlobalsOf(c.Call).UpdatePolicy,
-		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
+		RouteKey:          key,
+		Host:              l.Host,
+		PlaneURL:          p.URL(),
+		MachineID:         l.MachineID,
+		DataDir:           l.DataDir,
+		RuntimeDir:        l.RuntimeDir,
+		ClaimedPerson:     p.Login().Person(),
+		Sudo:              l.UsesSudo(),
+		QuestionsSocket:   questions,
+		Banners:           c.Factory.BannerPolicy(),
+		UpdatesPolicy:     cmdflags.GlobalsOf(c.Call).UpdatePolicy,
+		ExtraArtifactsDir: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
-	if sshconfig.IsOptional(ctx) {
+	if sshconfig.IsOptionalConn(ctx) {
 		hello.Banners = sshconfig.BannersNever
 	}
 	if s.muxClient == nil {
-		hello.Stderr = c.Stderr.Raw()
+		hello.HelperStderr = c.Stderr.Raw()
 	}
 
-	note := func(err error) { recordOutcome(c, p, *l, err) }
-	t := &linkedTarget{call: c, onOutcome: note, handle: s, connector: host, machine: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
+	note := func(err error) { recordLinkOutcome(c, p, *l, err) }
+	t := &linkedTarget{call: c, recordLinkOutcome: note, muxHandle: s, connector: host, machine: m, stderr: c.Stderr, route: route, resolver: s.sharedResolver(c), helloTemplate: hello}
 	return t, nil
 }
 
@@ -208,18 +208,18 @@ func (s *muxHandle) openRelay(ctx context.Context, c *factory.Call, m lookup.Mac
 	if err != nil {
 		return nil, err
 	}
-	hello := mux.Hello{Key: pass.Place.Name, Host: m.DisplayName() + " (meeting)", Plane: p.URL(), Machine: m.ID, Relay: pass}
-	return &linkedTarget{handle: s, connector: host, machine: m, stderr: c.Stderr, hello: hello}, nil
+	hello := mux.Hello{RouteKey: pass.Place.Name, Host: m.DisplayName() + " (meeting)", PlaneURL: p.URL(), MachineID: m.ID, RelayPass: pass}
+	return &linkedTarget{muxHandle: s, connector: host, machine: m, stderr: c.Stderr, helloTemplate: hello}, nil
 }
 
-// explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
+// logRouteIfVerbose explains the SSH configuration if -v is set: where it comes from, and which settings fleet
 // ignores.
-func explainRoute(c *command.Call, route *sshconfig.Chain) {
+func logRouteIfVerbose(c *command.Call, route *sshconfig.Chain) {
 	if !cmdflags.GlobalsOf(c).Verbose {
 		return
 	}
 	for _, hop := range route.Hops() {
-		for _, line := range hop.Explain() {
+		for _, line := range hop.VerboseLines() {
 			c.Notef("%s", line)
 		}
 	}
@@ -227,18 +227,18 @@ func explainRoute(c *command.Call, route *sshconfig.Chain) {
 
 // linkedTarget is a Target that connects to a machine over its SSH link, or at a relay.
 type linkedTarget struct {
-	handle      *muxHandle
-	connector   Connector
-	machine     lookup.Machine
-	hello       mux.Hello
-	route       *sshconfig.Chain
-	resolver    sshconfig.Resolver
-	stderr      *command.Text
-	explainErr  func(error) error // see SetErrorExplainer
-	onOutcome   func(error)       // records the outcome of a request over a link; nil at a relay
-	call        *factory.Call     // nil at a relay
-	mayPrompt   bool              // see logInThroughSudo
-	earlyStream atomic.Pointer[earlyStream]
+	muxHandle         *muxHandle
+	connector         Connector
+	machine           lookup.Machine
+	helloTemplate     mux.Hello
+	route             *sshconfig.Chain
+	resolver          sshconfig.Resolver
+	stderr            *command.Text
+	explainErr        func(error) error // see SetErrorExplainer
+	recordLinkOutcome func(error)       // records the outcome of a request over a link; nil at a relay
+	call              *factory.Call     // nil at a relay
+	mayPromptForSudo  bool              // see logInThroughSudo
+	speculativeStream atomic.Pointer[speculativeStream]
 
 	mu         sync.Mutex
 	spareConn  net.Conn    // an unused stream that Token opened, kept for the next Dial
@@ -247,10 +247,10 @@ type linkedTarget struct {
 	// opened in advance may be dead. See agentclient.AcceptsSpareConn for the exceptions.
 	dialed bool
 	warned bool
-	// reached is true once a request has reached the machine.
-	reached atomic.Bool
-	// pendingErr is the error of TryLogin or logInThroughSudo. The next request returns it, instead of waiting for the host again.
-	pendingErr error
+	// machineReached is true once a request has reached the machine.
+	machineReached atomic.Bool
+	// earlyLoginErr is the error of ProbeLoginRefused or logInThroughSudo. The next request returns it, instead of waiting for the host again.
+	earlyLoginErr error
 }
 
 func (t *linkedTarget) ID() string   { return t.machine.ID }
@@ -258,26 +258,26 @@ func (t *linkedTarget) Name() string { return t.machine.Name }
 
 func (t *linkedTarget) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
 	t.mu.Lock()
-	failure := t.pendingErr
-	t.pendingErr = nil
+	failure := t.earlyLoginErr
+	t.earlyLoginErr = nil
 	t.mu.Unlock()
 
 	if failure != nil {
 		return nil, nil, failure
 	}
-	if t.reached.Load() { // the terminal may belong to a session by now
-		h.Questions = ""
+	if t.machineReached.Load() { // the terminal may belong to a session by now
+		h.QuestionsSocket = ""
 	}
 
 	conn, a, err := t.sendWithSudo(ctx, h)
 	if err == nil {
-		t.reached.Store(true)
+		t.machineReached.Store(true)
 	}
-	if t.onOutcome != nil && ctx.Err() == nil {
-		t.onOutcome(err)
+	if t.recordLinkOutcome != nil && ctx.Err() == nil {
+		t.recordLinkOutcome(err)
 	}
 	if fault.CodeOf(err) == "not_installed" && t.machine.Link != nil {
-		err = adviseReinstall(err, *t.machine.Link)
+		err = withReinstallHint(err, *t.machine.Link)
 	}
 	if err != nil && t.explainErr != nil {
 		err = t.explainErr(err)
@@ -286,14 +286,14 @@ func (t *linkedTarget) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answ
 	return conn, a, err
 }
 
-// adviseReinstall gives the command with which a reinstalled host keeps its machine's name and labels.
-func adviseReinstall(err error, l localstate.Link) error {
+// withReinstallHint gives the command with which a reinstalled host keeps its machine's name and labels.
+func withReinstallHint(err error, l localstate.Link) error {
 	if strings.HasPrefix(fault.Of(err).Hint, "fleet update ") { // only the program is missing, and the identity is intact
 		return err
 	}
-	words := []string{"fleet", "install", l.Machine, "--replace"}
-	if l.Name != "" {
-		words = append(words, "--name", l.Name)
+	words := []string{"fleet", "install", l.MachineID, "--replace"}
+	if l.MachineName != "" {
+		words = append(words, "--name", l.MachineName)
 	}
 	return fault.Of(err).WithHint("if the host was reinstalled: %s", command.Quote(words...))
 }
@@ -302,8 +302,8 @@ func adviseReinstall(err error, l localstate.Link) error {
 func SetErrorExplainer(t Target, explain func(error) error) {
 	if l, isLink := t.(*linkedTarget); isLink {
 		l.explainErr = explain
-		if l.pendingErr != nil {
-			l.pendingErr = explain(l.pendingErr)
+		if l.earlyLoginErr != nil {
+			l.earlyLoginErr = explain(l.earlyLoginErr)
 		}
 	}
 }
@@ -323,20 +323,20 @@ func (t *linkedTarget) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (t *linkedTarget) openStream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
-	h := t.hello
+	h := t.helloTemplate
 	h.Op = mux.OpStream
-	h.Fresh = fresh
+	h.FreshStream = fresh
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return nil, secret.Text{}, err
 	}
-	t.warn(a.Warning)
-	return conn, secret.FromString(a.Token), nil
+	t.warnOnce(a.Warning)
+	return conn, secret.FromString(a.AgentToken), nil
 }
 
 // Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
 func (t *linkedTarget) Token(ctx context.Context, renew bool) (secret.Text, error) {
-	if tok := t.unusedToken(); !renew && !tok.Empty() {
+	if tok := t.spareSudoToken(); !renew && !tok.Empty() {
 		return tok, nil
 	}
 
@@ -358,34 +358,34 @@ func (t *linkedTarget) Token(ctx context.Context, renew bool) (secret.Text, erro
 		return tok, nil
 	}
 
-	h := t.hello
+	h := t.helloTemplate
 	h.Op = mux.OpToken
-	h.Renew = true
+	h.RenewToken = true
 
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return secret.Text{}, err
 	}
 
-	t.warn(a.Warning)
+	t.warnOnce(a.Warning)
 	if conn != nil {
 		conn.Close() // the caller needs only the token
 	}
 
-	return secret.FromString(a.Token), nil
+	return secret.FromString(a.AgentToken), nil
 }
 
-// unusedToken returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
-func (t *linkedTarget) unusedToken() secret.Text {
+// spareSudoToken returns the token of an earlier call whose stream is still unused. Another request would waste that stream.
+func (t *linkedTarget) spareSudoToken() secret.Text {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.spareConn == nil || !t.hello.Sudo {
+	if t.spareConn == nil || !t.helloTemplate.Sudo {
 		return secret.Text{}
 	}
 	return t.spareToken
 }
 
-func (t *linkedTarget) warn(text string) {
+func (t *linkedTarget) warnOnce(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if text != "" && !t.warned {
@@ -394,20 +394,20 @@ func (t *linkedTarget) warn(text string) {
 	}
 }
 
-func (t *linkedTarget) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
-	h := t.hello
+func (t *linkedTarget) StartOrStopAgent(ctx context.Context, verb string) (*wire.AgentStatus, error) {
+	h := t.helloTemplate
 	h.Op = mux.OpControl
-	h.Verb = verb
+	h.ControlVerb = verb
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return nil, err
 	}
-	return a.Status, conn.Close()
+	return a.AgentStatus, conn.Close()
 }
 
 // ConnState is called by agentclient.ConnStateOf.
 func (t *linkedTarget) ConnState(ctx context.Context) wire.ConnState {
-	h := t.hello
+	h := t.helloTemplate
 	h.Op = mux.OpState
 	conn, a, err := t.connector.Do(ctx, h, nil)
 	if err != nil { // the command's streams fail too, and report why
@@ -416,11 +416,11 @@ func (t *linkedTarget) ConnState(ctx context.Context) wire.ConnState {
 	if conn != nil {
 		conn.Close()
 	}
-	return a.State
+	return a.ConnState
 }
 
 func (t *linkedTarget) Close() error {
-	t.earlyStream.Swap(nil).discard()
+	t.speculativeStream.Swap(nil).discard()
 
 	t.mu.Lock()
 	if t.spareConn != nil {
@@ -428,7 +428,7 @@ func (t *linkedTarget) Close() error {
 		t.spareConn = nil
 	}
 	t.mu.Unlock()
-	return t.handle.release()
+	return t.muxHandle.release()
 }
 
 // ForMuxClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
@@ -439,5 +439,5 @@ func ForMuxClient(client MuxClient, p sshconfig.UserEnv) Reach {
 		r.UserEnv = &p
 		return r
 	}}
-	return Reach{Find: fanout.FindLinked, CheckName: s.checkName, Open: s.openLink, OpenRelay: s.openRelay, MuxClient: client}
+	return Reach{Find: fanout.ResolveMachine, CheckNameWhileDialing: s.checkNameWhileDialing, Open: s.openLink, OpenRelay: s.openRelay, MuxClient: client}
 }

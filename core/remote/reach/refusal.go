@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// recordOutcome records what a request has shown about a link.
-func recordOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
+// recordLinkOutcome records what a request has shown about a link.
+func recordLinkOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err error) {
 	if err == nil {
 		p.Links().ClearLoginRefusal(l)
 		return
@@ -21,16 +21,16 @@ func recordOutcome(c *factory.Call, p *localstate.Plane, l localstate.Link, err 
 	}
 }
 
-// TryLogin connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
+// ProbeLoginRefused connects the Target of a link before its first use, and reports whether SSH refuses the login. The first request
 // reports any other failure.
-func TryLogin(ctx context.Context, t Target) (refused bool) {
+func ProbeLoginRefused(ctx context.Context, t Target) (refused bool) {
 	l, isLink := t.(*linkedTarget)
 	if !isLink {
 		return false
 	}
 	_, err := l.Token(ctx, false)
-	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.Exit == fault.HostKey || f.Exit == fault.NeedPerson) {
-		l.pendingErr = err
+	if f := fault.Of(err); f != nil && (f.Code == "unreachable" || f.ExitStatus == fault.HostKey || f.ExitStatus == fault.NeedPerson) {
+		l.earlyLoginErr = err
 	}
 	return fault.CodeOf(err) == wire.CodeAuthFailed
 }

@@ -15,29 +15,29 @@ import (
 // SSHAgentFlag is the value of -A.
 type SSHAgentFlag struct {
 	Forward bool
-	Set     bool // if the flag is set to false, it overrides the SSH configuration
+	Given   bool // if the flag is set to false, it overrides the SSH configuration
 }
 
 // Flag returns -A.
 func (f *SSHAgentFlag) Flag(usage string) command.Flag {
-	return command.Bool(&f.Forward, "forward-agent", usage+" (default: ForwardAgent in the SSH configuration)").Alias("A").SetAnywhere(&f.Set)
+	return command.Bool(&f.Forward, "forward-agent", usage+" (default: ForwardAgent in the SSH configuration)").Alias("A").TrackSet(&f.Given)
 }
 
 // ForwardSSHAgent forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and adds
 // SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller must call stop() when it leaves the
 // session.
 func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session string, env map[string]string) (stop func(), err error) {
-	configured := a.SSHSession()
+	configured := a.SSHSessionOptions()
 	switch {
-	case f.Forward && configured.AgentSocket == "":
+	case f.Forward && configured.SSHAgentSocket == "":
 		return nil, fault.Usagef("-A needs an ssh-agent, but neither SSH_AUTH_SOCK nor IdentityAgent specifies one").WithHint(`eval "$(ssh-agent)" && ssh-add`)
-	case !f.Forward && (!configured.ForwardAgent || configured.AgentSocket == "" || f.Set):
+	case !f.Forward && (!configured.ForwardAgent || configured.SSHAgentSocket == "" || f.Given):
 		return func() {}, nil
 	}
 
 	// Check that the local socket works. Otherwise a stale SSH_AUTH_SOCK, common in old tmux windows, would
 	// displace a working ssh-agent that another client forwards to this session.
-	localSocket := a.MachineCall.ResolvePath(configured.AgentSocket)
+	localSocket := a.MachineCall.ResolvePath(configured.SSHAgentSocket)
 	probe, err := net.DialTimeout("unix", localSocket, time.Second)
 	switch {
 	case err != nil && f.Forward:

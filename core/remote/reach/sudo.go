@@ -17,15 +17,15 @@ import (
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
-// SudoHost returns the end of a route, with its pinned key if there is one.
-func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
+// SudoHostOf returns the end of a route, with its pinned key if there is one.
+func SudoHostOf(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	host := sudo.Host{Login: route.Target.String()}
 	state, err := c.Factory.Dirs.State()
 	if err != nil {
 		return host, err
 	}
 	hostKeyIDs := ssh.HostKeyIDs(route)
-	pins, err := hostkey.OpenStore(state).Pins(hostKeyIDs[len(hostKeyIDs)-1])
+	pins, err := hostkey.OpenStore(state).OwnAndTeamPins(hostKeyIDs[len(hostKeyIDs)-1])
 	if len(pins) > 0 {
 		host.Key = pins[0].Fingerprint
 	}
@@ -43,7 +43,7 @@ func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host)
 		if err != nil {
 			continue
 		}
-		if host, err := SudoHost(c, route); err == nil && host.Key != "" {
+		if host, err := SudoHostOf(c, route); err == nil && host.Key != "" {
 			hosts = append(hosts, host)
 		}
 	}
@@ -53,20 +53,20 @@ func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host)
 
 // logInThroughSudo connects before the first use, because only now can the person be asked. Later the terminal may belong to a session.
 func (t *linkedTarget) logInThroughSudo(ctx context.Context) {
-	t.mayPrompt = true
+	t.mayPromptForSudo = true
 	_, err := t.Token(ctx, false)
-	t.mayPrompt = false
+	t.mayPromptForSudo = false
 	if code := fault.CodeOf(err); code != "agent_down" && code != "stopped" { // Control needs no agent
-		t.pendingErr = err
+		t.earlyLoginErr = err
 	}
 }
 
 // sendWithSudo sends a request to the mux, and repeats it with the password if sudo asks for one.
 func (t *linkedTarget) sendWithSudo(ctx context.Context, h mux.Hello) (conn net.Conn, a *mux.Answer, err error) {
 	try := func(password *wire.SudoPassword) (err error) {
-		h.Password = password
-		attempt, finish := t.limitLogin(ctx)
-		conn, a, err = t.send(attempt, h)
+		h.SudoPassword = password
+		attempt, finish := t.applySudoLoginTimeout(ctx)
+		conn, a, err = t.sendToMux(attempt, h)
 		return finish(err)
 	}
 
@@ -80,36 +80,36 @@ func (t *linkedTarget) sendWithSudo(ctx context.Context, h mux.Hello) (conn net.
 		return conn, a, err
 	}
 
-	host, err := SudoHost(t.call, t.route)
+	host, err := SudoHostOf(t.call, t.route)
 	if err != nil {
 		return nil, nil, err
 	}
-	if !t.mayPrompt {
+	if !t.mayPromptForSudo {
 		ctx = sudo.WithoutPrompts(ctx)
 	}
 
 	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
-	err = t.call.Factory.Sudo.Authenticate(ctx, sudo.Request{Host: host, AllHosts: all, TryPassword: try})
+	err = t.call.Factory.SudoPassword.Authenticate(ctx, sudo.Request{Host: host, AllHosts: all, TryPassword: try})
 	return conn, a, err
 }
 
-type loginLimitKey struct{}
+type sudoLoginTimeoutKey struct{}
 
-type loginLimit struct {
-	timeout time.Duration
-	err     error
+type sudoLoginTimeout struct {
+	timeout    time.Duration
+	timeoutErr error
 }
 
-// WithLoginLimit returns a context in which a login through sudo fails with err after that time. Other links connect at their first
+// WithSudoLoginTimeout returns a context in which a login through sudo fails with err after that time. Other links connect at their first
 // request, which the caller can limit itself. Time at the password prompt does not count.
-func WithLoginLimit(ctx context.Context, timeout time.Duration, err error) context.Context {
-	return context.WithValue(ctx, loginLimitKey{}, loginLimit{timeout, err})
+func WithSudoLoginTimeout(ctx context.Context, timeout time.Duration, err error) context.Context {
+	return context.WithValue(ctx, sudoLoginTimeoutKey{}, sudoLoginTimeout{timeout, err})
 }
 
-// limitLogin applies WithLoginLimit to one attempt of logInThroughSudo. The caller passes the attempt's error through finish.
-func (t *linkedTarget) limitLogin(ctx context.Context) (_ context.Context, finish func(error) error) {
-	limit, isLimited := ctx.Value(loginLimitKey{}).(loginLimit)
-	if !isLimited || !t.mayPrompt {
+// applySudoLoginTimeout applies WithSudoLoginTimeout to one attempt of logInThroughSudo. The caller passes the attempt's error through finish.
+func (t *linkedTarget) applySudoLoginTimeout(ctx context.Context) (_ context.Context, finish func(error) error) {
+	limit, isLimited := ctx.Value(sudoLoginTimeoutKey{}).(sudoLoginTimeout)
+	if !isLimited || !t.mayPromptForSudo {
 		return ctx, func(err error) error { return err }
 	}
 
@@ -117,7 +117,7 @@ func (t *linkedTarget) limitLogin(ctx context.Context) (_ context.Context, finis
 	timer := time.AfterFunc(limit.timeout, cancel)
 	return ctx, func(err error) error {
 		if !timer.Stop() && err != nil {
-			return limit.err
+			return limit.timeoutErr
 		}
 		return err
 	}

@@ -17,10 +17,10 @@ type Target interface {
 	agentclient.Dialer
 	ID() string
 	Name() string
-	// Control runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer. The verb
+	// StartOrStopAgent runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer. The verb
 	// is "start", "stop" or "restart". "restart" is like "start", but does not start an agent that a person has
 	// stopped.
-	Control(ctx context.Context, verb string) (*wire.AgentStatus, error)
+	StartOrStopAgent(ctx context.Context, verb string) (*wire.AgentStatus, error)
 	Close() error
 }
 
@@ -30,8 +30,8 @@ func IsRelayed(t Target) bool {
 	return is
 }
 
-// AnnouncedWait reports whether fleet told the user that it was waiting for a relay to the target.
-func AnnouncedWait(t Target) bool {
+// AnnouncedRelayWait reports whether fleet told the user that it was waiting for a relay to the target.
+func AnnouncedRelayWait(t Target) bool {
 	relay, is := t.(interface{ AnnouncedWait() bool })
 	return is && relay.AnnouncedWait()
 }
@@ -40,9 +40,9 @@ func AnnouncedWait(t Target) bool {
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.FindFunc
-	// CheckName, if set, makes Find's check with the depot in advance, and connects meanwhile. Call it only if the command
+	// CheckNameWhileDialing, if set, makes Find's check with the depot in advance, and connects meanwhile. Call it only if the command
 	// is about to use the link of this one machine.
-	CheckName func(ctx context.Context, c *factory.Call, word string) error
+	CheckNameWhileDialing func(ctx context.Context, c *factory.Call, word string) error
 	// FindMany, if set, implements Select. It also decides which machines need a relay.
 	FindMany func(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error)
 	// Open prepares the connection to the agent of one machine.
@@ -58,12 +58,12 @@ func (via Reach) Select(ctx context.Context, c *factory.Call, selection *fanout.
 	if via.FindMany != nil {
 		return via.FindMany(ctx, c, selection)
 	}
-	return selection.Machines(ctx, c, via.Find)
+	return selection.ResolveMachines(ctx, c, via.Find)
 }
 
-// IsUnreachable reports whether the error means that no agent answered. Either the agent is down, or
+// IsAgentUnreachable reports whether the error means that no agent answered. Either the agent is down, or
 // a person has stopped it. A refused login does not count, because another attempt could earn a ban.
-func IsUnreachable(err error) bool {
+func IsAgentUnreachable(err error) bool {
 	f := fault.Of(err)
-	return f != nil && !wire.IsLoginRefusal(f.Code) && (f.Exit == fault.Unreachable || f.Code == "stopped")
+	return f != nil && !wire.IsLoginRefusal(f.Code) && (f.ExitStatus == fault.Unreachable || f.Code == "stopped")
 }

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Variables holds the flags that set the environment of a process on a machine.
-type Variables struct {
+// EnvFlags holds the flags that set the environment of a process on a machine.
+type EnvFlags struct {
 	Pairs []string // --env, as K=V
 	Files []string // --env-file; "-" is standard input
 }
 
 // Flags returns --env and --env-file.
-func (v *Variables) Flags() command.Flags {
+func (v *EnvFlags) Flags() command.Flags {
 	return command.Flags{
 		command.Strings(&v.Pairs, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
 		v.FileFlag(""),
@@ -24,25 +24,25 @@ func (v *Variables) Flags() command.Flags {
 }
 
 // FileFlag returns --env-file alone. moreUsage is appended to its description.
-func (v *Variables) FileFlag(moreUsage string) command.Flag {
+func (v *EnvFlags) FileFlag(moreUsage string) command.Flag {
 	const usage = "read variables from the K=V lines of `FILE` (- for standard input); a value is taken literally, including quotes and #"
 	return command.Strings(&v.Files, "env-file", usage+moreUsage).KeepSpace()
 }
 
 // ReadsStdin reports whether Read reads standard input.
-func (v *Variables) ReadsStdin() bool { return slices.Contains(v.Files, "-") }
+func (v *EnvFlags) ReadsStdin() bool { return slices.Contains(v.Files, "-") }
 
 // Read returns the variables. A later file overrides an earlier one, and --env overrides all files. stdinTaken says
 // that the command reads standard input for -i.
-func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, error) {
+func (v *EnvFlags) Read(c *command.Call, stdinTaken bool) (map[string]string, error) {
 	if stdinTaken && v.ReadsStdin() {
 		return nil, fault.Usagef("--env-file - and -i cannot both read standard input")
 	}
 
 	env := map[string]string{}
 	for _, name := range v.Files {
-		if isVariableLine(c, name) {
-			return nil, command.ContentError("--env-file")
+		if looksLikeAssignment(c, name) {
+			return nil, command.ContentAsPathError("--env-file")
 		}
 		if name == "" {
 			continue
@@ -63,8 +63,8 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 	return env, nil
 }
 
-// isVariableLine reports whether a value of --env-file is a K=V line and not a path.
-func isVariableLine(c *command.Call, value string) bool {
+// looksLikeAssignment reports whether a value of --env-file is a K=V line and not a path.
+func looksLikeAssignment(c *command.Call, value string) bool {
 	key, _, assigns := strings.Cut(value, "=")
 	return assigns && !strings.Contains(key, "/") && !localstate.Exists(c.ResolvePath(value))
 }

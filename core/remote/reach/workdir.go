@@ -6,23 +6,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// WorkDir holds the flags that say where a process runs on a machine.
-type WorkDir struct {
+// WorkDirFlags holds the flags that say where a process runs on a machine.
+type WorkDirFlags struct {
 	Workspace, Dir string
 
 	dirSet bool
 }
 
 // Flags returns -w and --dir.
-func (p *WorkDir) Flags() command.Flags {
+func (p *WorkDirFlags) Flags() command.Flags {
 	return command.Flags{
 		command.String(&p.Workspace, "w", "", "run in `WORKSPACE`").Alias("workspace"),
-		command.String(&p.Dir, "dir", "", "run in `DIR`, relative to the home directory or, with -w, to the workspace").SetAnywhere(&p.dirSet),
+		command.String(&p.Dir, "dir", "", "run in `DIR`, relative to the home directory or, with -w, to the workspace").TrackSet(&p.dirSet),
 	}
 }
 
 // Check rejects an invalid workspace name and an empty --dir.
-func (p *WorkDir) Check() error {
+func (p *WorkDirFlags) Check() error {
 	if p.Workspace != "" {
 		if err := wire.CheckWorkspaceName(p.Workspace); err != nil {
 			return fault.Usagef("-w: %s", err)

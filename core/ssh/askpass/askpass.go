@@ -30,8 +30,8 @@ import (
 )
 
 const (
-	maxPrompt        = 4 << 10  // bytes
-	maxMessage       = 32 << 10 // bytes; fits a prompt that JSON escapes entirely
+	maxPromptBytes   = 4 << 10  // bytes
+	maxMessageBytes  = 32 << 10 // bytes; fits a prompt that JSON escapes entirely
 	maxOpenQuestions = 1024     // questions that one socket serves at a time
 	// answerTimeout limits a question, including its wait for earlier ones.
 	answerTimeout = 10 * time.Minute
@@ -42,8 +42,8 @@ var ErrNoUser = errors.New("nobody can answer")
 
 // Question is one prompt of ssh.
 type Question struct {
-	Prompt string `json:"prompt"` // may come from a server, so escape it
-	Asker  int    `json:"asker"`  // the process ID of ssh
+	Prompt   string `json:"prompt"` // may come from a server, so escape it
+	AskerPID int    `json:"asker"`  // the process ID of ssh
 }
 
 // IsAboutHostKey reports whether ssh asks to confirm a host key. The answer is not a secret.
@@ -90,7 +90,7 @@ func Serve(path string, ask AskFunc) (stop func(), err error) {
 	open := make(chan struct{}, maxOpenQuestions)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for conn, ok := socket.Accept(l); ok; conn, ok = socket.Accept(l) {
+		for conn, ok := socket.AcceptWithRetry(l); ok; conn, ok = socket.AcceptWithRetry(l) {
 			open <- struct{}{}
 			wg.Go(func() {
 				serveOne(ctx, conn.(*net.UnixConn), ask)
@@ -113,7 +113,7 @@ func serveOne(ctx context.Context, conn *net.UnixConn, ask AskFunc) {
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 
-	if !socket.IsTrustedPeer(conn) {
+	if !socket.PeerIsSelfOrRoot(conn) {
 		return
 	}
 	q, err := readQuestion(conn)
@@ -140,13 +140,13 @@ func (a Answer) writeLine(w io.Writer) error {
 }
 
 func readQuestion(r io.Reader) (q Question, err error) {
-	err = json.NewDecoder(io.LimitReader(r, maxMessage)).Decode(&q)
-	q.Prompt = q.Prompt[:min(len(q.Prompt), maxPrompt)]
+	err = json.NewDecoder(io.LimitReader(r, maxMessageBytes)).Decode(&q)
+	q.Prompt = q.Prompt[:min(len(q.Prompt), maxPromptBytes)]
 	return q, err
 }
 
-// AskAt sends a question to the socket of Serve.
-func AskAt(ctx context.Context, path string, q Question) (Answer, error) {
+// AskOverSocket sends a question to the socket of Serve.
+func AskOverSocket(ctx context.Context, path string, q Question) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	conn, err := socket.DialPrivate(ctx, path)
@@ -155,12 +155,12 @@ func AskAt(ctx context.Context, path string, q Question) (Answer, error) {
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 
-	q.Prompt = q.Prompt[:min(len(q.Prompt), maxPrompt)]
+	q.Prompt = q.Prompt[:min(len(q.Prompt), maxPromptBytes)]
 	if err := json.NewEncoder(conn).Encode(q); err != nil {
 		return nil, err
 	}
 
-	line, err := bufio.NewReaderSize(conn, maxMessage).ReadSlice('\n')
+	line, err := bufio.NewReaderSize(conn, maxMessageBytes).ReadSlice('\n')
 	if err != nil {
 		return nil, err
 	}

@@ -14,11 +14,11 @@ import (
 	"golang.org/x/term"
 )
 
-// socketVariable tells the askpass program where to send its question.
-const socketVariable = "SSH_ASKPASS_FLEET_SOCKET"
+// socketEnvVar tells the askpass program where to send its question.
+const socketEnvVar = "SSH_ASKPASS_FLEET_SOCKET"
 
-// dialogVariable names the user's own askpass program, if there is one.
-const dialogVariable = "SSH_ASKPASS_FLEET_DIALOG"
+// dialogEnvVar names the user's own askpass program, if there is one.
+const dialogEnvVar = "SSH_ASKPASS_FLEET_DIALOG"
 
 // askpassPathMarker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
 // itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be deleted
@@ -31,10 +31,10 @@ var desktopDialogs = []string{
 	"/usr/libexec/ssh-askpass", "/usr/lib64/misc/ssh-askpass", "/usr/X11R6/bin/ssh-askpass",
 }
 
-// Environ returns a proxy command's environment, in which ssh sends its questions through program, which calls Main,
+// ProxyEnviron returns a proxy command's environment, in which ssh sends its questions through program, which calls Main,
 // to the socket. The user's own askpass program or desktop dialog is tried first. Set needsDisplay for an ssh that
 // does not know SSH_ASKPASS_REQUIRE.
-func Environ(environ []string, program, socket string, needsDisplay bool) []string {
+func ProxyEnviron(environ []string, program, socket string, needsDisplay bool) []string {
 	env := map[string]string{}
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
@@ -46,14 +46,14 @@ func Environ(environ []string, program, socket string, needsDisplay bool) []stri
 	}
 
 	dialog := userDialogProgram(env)
-	isNested := strings.Contains(dialog, askpassPathMarker) && env[socketVariable] != ""
+	isNested := strings.Contains(dialog, askpassPathMarker) && env[socketEnvVar] != ""
 	if isNested { // a proxy command runs this fleet, and the outer fleet answers
 		return environ
 	}
 
 	set("SSH_ASKPASS", filepath.Dir(program)+askpassPathMarker+filepath.Base(program))
-	set(socketVariable, socket)
-	set(dialogVariable, dialog)
+	set(socketEnvVar, socket)
+	set(dialogEnvVar, dialog)
 	if dialog == "" {
 		set("SSH_ASKPASS_REQUIRE", "force")
 	} else if env["SSH_ASKPASS_REQUIRE"] != "force" {
@@ -88,25 +88,25 @@ func userDialogProgram(env map[string]string) string {
 	return ""
 }
 
-// IsInvocation reports whether this process was started as the askpass program of Environ.
-func IsInvocation(args []string) bool {
+// IsInvokedAsAskpass reports whether this process was started as the askpass program of ProxyEnviron.
+func IsInvokedAsAskpass(args []string) bool {
 	return len(args) > 0 && strings.Contains(args[0], askpassPathMarker) &&
-		args[0] == os.Getenv("SSH_ASKPASS") && os.Getenv(socketVariable) != ""
+		args[0] == os.Getenv("SSH_ASKPASS") && os.Getenv(socketEnvVar) != ""
 }
 
 // Main is the askpass program. It returns the exit code.
 func Main(args []string) int {
-	q := Question{Prompt: strings.Join(args[1:], " "), Asker: os.Getppid()}
+	q := Question{Prompt: strings.Join(args[1:], " "), AskerPID: os.Getppid()}
 	kind := os.Getenv("SSH_ASKPASS_PROMPT")
 
-	if program := os.Getenv(dialogVariable); program != "" {
+	if program := os.Getenv(dialogEnvVar); program != "" {
 		dialog := dialogCommand(program, args[1:])
 		if kind == "none" || kind == "confirm" || !q.IsFromServer() {
 			// A failure sends nothing to a server. Become the dialog, because ssh closes a notice with a signal.
 			syscall.Exec(dialog.Path, dialog.Args, dialog.Environ())
 			return 1
 		}
-		if relayDialog(dialog) == nil {
+		if runDialogAndPrint(dialog) == nil {
 			return 0
 		}
 	}
@@ -118,13 +118,13 @@ func Main(args []string) int {
 		return 1
 	}
 
-	answer, err := requestAnswer(q)
+	answer, err := askTTYOrSocket(q)
 	if err == nil && answer.writeLine(os.Stdout) == nil {
 		return 0
 	}
 
 	if q.IsFromServer() {
-		killAsker(q.Asker)
+		killAsker(q.AskerPID)
 	}
 	return 1
 }
@@ -138,9 +138,9 @@ func dialogCommand(program string, args []string) *exec.Cmd {
 	return cmd
 }
 
-// relayDialog runs a dialog, and prints its answer only if it succeeds. The exit code does not tell a dialog that could
+// runDialogAndPrint runs a dialog, and prints its answer only if it succeeds. The exit code does not tell a dialog that could
 // not open from one that the user cancelled.
-func relayDialog(dialog *exec.Cmd) error {
+func runDialogAndPrint(dialog *exec.Cmd) error {
 	out, err := dialog.StdoutPipe()
 	if err != nil {
 		return err
@@ -149,7 +149,7 @@ func relayDialog(dialog *exec.Cmd) error {
 		return err
 	}
 
-	answer, readErr := io.ReadAll(io.LimitReader(out, maxMessage))
+	answer, readErr := io.ReadAll(io.LimitReader(out, maxMessageBytes))
 	defer clear(answer)
 	out.Close()
 	if err := errors.Join(readErr, dialog.Wait()); err != nil {
@@ -160,10 +160,10 @@ func relayDialog(dialog *exec.Cmd) error {
 	return err
 }
 
-func requestAnswer(q Question) (Answer, error) {
+func askTTYOrSocket(q Question) (Answer, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
-		return AskAt(context.Background(), os.Getenv(socketVariable), q)
+		return AskOverSocket(context.Background(), os.Getenv(socketEnvVar), q)
 	}
 	defer tty.Close()
 
@@ -177,7 +177,7 @@ func requestAnswer(q Question) (Answer, error) {
 	io.WriteString(tty, q.Prompt)
 	defer io.WriteString(tty, "\r\n")
 	var answer Answer
-	for key := make([]byte, 1); len(answer) < maxMessage; answer = append(answer, key[0]) {
+	for key := make([]byte, 1); len(answer) < maxMessageBytes; answer = append(answer, key[0]) {
 		if _, err := tty.Read(key); err != nil || key[0] == '\r' || key[0] == '\n' {
 			return answer, err
 		}

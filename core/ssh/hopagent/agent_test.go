@@ -48,15 +48,15 @@ func good(key ssh.PublicKey) login {
 }
 
 func (l login) bytes() []byte {
-	b := appendString(nil, l.session)
+	b := appendSSHString(nil, l.session)
 	b = append(b, l.kind)
 	for _, s := range []string{l.user, l.service, l.method} {
-		b = appendString(b, []byte(s))
+		b = appendSSHString(b, []byte(s))
 	}
 	b = append(b, l.signed)
-	b = appendString(appendString(b, []byte(l.algorithm)), []byte(l.key))
+	b = appendSSHString(appendSSHString(b, []byte(l.algorithm)), []byte(l.key))
 	if l.hostKey != "" {
-		b = appendString(b, []byte(l.hostKey))
+		b = appendSSHString(b, []byte(l.hostKey))
 	}
 	return append(b, l.after...)
 }
@@ -72,7 +72,7 @@ func served(t *testing.T, accepted ssh.PublicKey, keys ...ssh.Signer) (*Server, 
 
 	path := filepath.Join(dir, "a")
 	s, err := Listen(path, Hop{User: "dana", Keys: func() ([]ssh.Signer, error) { return keys, nil },
-		AcceptedHostKey: func() ssh.PublicKey { return accepted }, OnRefused: func(err error) { t.Log(err) }})
+		AcceptedHostKey: func() ssh.PublicKey { return accepted }, OnRequestRefused: func(err error) { t.Log(err) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 	for what, data := range map[string][]byte{
 		"nothing": {},
 		"SSHSIG": append([]byte("SSHSIG"),
-			appendString(appendString(appendString(appendString(nil, []byte("fleet-login@v1")), nil), []byte("sha512")), make([]byte, 64))...),
+			appendSSHString(appendSSHString(appendSSHString(appendSSHString(nil, []byte("fleet-login@v1")), nil), []byte("sha512")), make([]byte, 64))...),
 	} {
 		if _, err := a.Sign(pub, data); err == nil {
 			t.Errorf("%s is signed", what)
@@ -270,7 +270,7 @@ func TestSignaturesAndMessagesAreLimited(t *testing.T) {
 	}
 	defer c.Close()
 
-	c.Write(binary.BigEndian.AppendUint32(nil, maxMessage+1))
+	c.Write(binary.BigEndian.AppendUint32(nil, maxMessageBytes+1))
 	if n, err := c.Read(make([]byte, 1)); n != 0 || err == nil {
 		t.Error("a message that is too long is read")
 	}
@@ -285,7 +285,7 @@ func FuzzParseRequest(f *testing.F) {
 	f.Add([]byte("SSHSIG\x00\x00\x00\x0efleet-login@v1"))
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r, err := parseRequest(data)
+		r, err := parseLoginRequest(data)
 		if bytes.HasPrefix(data, []byte("SSHSIG")) && err == nil {
 			t.Fatal("an SSHSIG was parsed as a login")
 		}
@@ -295,8 +295,8 @@ func FuzzParseRequest(f *testing.F) {
 
 		// The parsed fields must produce the same bytes again.
 		l := login{session: data[4 : 4+binary.BigEndian.Uint32(data)], kind: 50, user: r.user, service: serviceConnection, method: methodPublicKey, signed: 1,
-			algorithm: r.algorithm, key: r.key, hostKey: r.hostKey}
-		if r.hostKey != "" {
+			algorithm: r.algorithm, key: r.userKeyBlob, hostKey: r.hostKeyBlob}
+		if r.hostKeyBlob != "" {
 			l.method = methodHostBound
 		}
 		if !bytes.Equal(l.bytes(), data) {
@@ -308,12 +308,12 @@ func FuzzParseRequest(f *testing.F) {
 func FuzzAnswer(f *testing.F) {
 	key := newSigner(f)
 	s := &Server{
-		hop:  Hop{User: "dana", AcceptedHostKey: func() ssh.PublicKey { return key.PublicKey() }},
-		keys: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil },
+		hop:          Hop{User: "dana", AcceptedHostKey: func() ssh.PublicKey { return key.PublicKey() }},
+		loadKeysOnce: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil },
 	}
 
 	f.Add([]byte{requestList})
-	f.Add(binary.BigEndian.AppendUint32(appendString(appendString([]byte{requestSign}, key.PublicKey().Marshal()), good(key.PublicKey()).bytes()), 0))
+	f.Add(binary.BigEndian.AppendUint32(appendSSHString(appendSSHString([]byte{requestSign}, key.PublicKey().Marshal()), good(key.PublicKey()).bytes()), 0))
 	private, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, 32)), "")
 	if err != nil {
 		f.Fatal(err)

@@ -25,8 +25,8 @@ func TestBindRequiresLoginToAcceptedHost(t *testing.T) { // R40
 		"forwarding":       {key, sshlogin.Binding{HostKey: key.Marshal(), Forwarding: true}},
 	} {
 		bound := false
-		s := &Server{hop: Hop{AcceptedHostKey: func() ssh.PublicKey { return c.accepted }, OnBind: func([]byte) { bound = true }}}
-		if err := s.handleBind(ssh.Marshal(c.binding)); bound != (name == "valid") {
+		s := &Server{hop: Hop{AcceptedHostKey: func() ssh.PublicKey { return c.accepted }, OnSessionBind: func([]byte) { bound = true }}}
+		if err := s.handleSessionBind(ssh.Marshal(c.binding)); bound != (name == "valid") {
 			t.Errorf("%s: got bound %t, error %v", name, bound, err)
 		}
 	}

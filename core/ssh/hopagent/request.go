@@ -17,36 +17,36 @@ const (
 
 // The session identifier is the hash of a key exchange. These are the lengths in bytes of the
 // shortest hash (SHA-1) and of the longest (SHA-512).
-const minSessionID, maxSessionID = 20, 64
+const minSessionIDLen, maxSessionIDLen = 20, 64
 
 // loginRequest is the data that a user signs to log in.
 type loginRequest struct {
-	user      string
-	algorithm string // the signature algorithm, for example rsa-sha2-512
-	key       string // in wire format
-	hostKey   string // in wire format; "" unless the method is methodHostBound
+	user        string
+	algorithm   string // the signature algorithm, for example rsa-sha2-512
+	userKeyBlob string // in wire format
+	hostKeyBlob string // in wire format; "" unless the method is methodHostBound
 }
 
 var errNotLogin = errors.New("not a request for public key authentication")
 
-// parseRequest parses the data to be signed. It returns an error if more data follows the
+// parseLoginRequest parses the data to be signed. It returns an error if more data follows the
 // request.
-func parseRequest(data []byte) (r loginRequest, err error) {
+func parseLoginRequest(data []byte) (r loginRequest, err error) {
 	p := parser{rest: data}
 	session := p.readString()
 	kind := p.byte()
 	r.user = p.readString()
 	serv, method := p.readString(), p.readString()
 	signed := p.byte()
-	r.algorithm, r.key = p.readString(), p.readString()
+	r.algorithm, r.userKeyBlob = p.readString(), p.readString()
 	if method == methodHostBound {
-		if r.hostKey = p.readString(); r.hostKey == "" {
+		if r.hostKeyBlob = p.readString(); r.hostKeyBlob == "" {
 			p.truncated = true
 		}
 	}
 
 	switch {
-	case p.truncated || len(p.rest) > 0 || len(session) < minSessionID || len(session) > maxSessionID:
+	case p.truncated || len(p.rest) > 0 || len(session) < minSessionIDLen || len(session) > maxSessionIDLen:
 		return r, errNotLogin
 	case kind != msgUserAuthRequest || signed != 1:
 		return r, errNotLogin

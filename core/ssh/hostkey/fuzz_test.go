@@ -15,13 +15,13 @@ func FuzzParseFingerprints(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(got) != 1 || CheckFingerprint(got[0].Value) != nil {
+		if len(got) != 1 || CheckFingerprintSyntax(got[0].Value) != nil {
 			t.Fatalf("%q is %+v", s, got)
 		}
 
 		whole := got[0].Value
-		if got[0].Hop != "" {
-			whole = got[0].Hop + "=" + whole
+		if got[0].JumpHostName != "" {
+			whole = got[0].JumpHostName + "=" + whole
 		}
 		if whole != s || strings.Contains(got[0].Value, "=SHA256:") {
 			t.Errorf("%q is %+v", s, got)

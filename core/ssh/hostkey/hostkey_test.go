@@ -37,12 +37,12 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 	a, _ := newKey(t)
 	b, _ := newKey(t)
 
-	hostKeyID, other := Server{Name: "box"}, Server{Name: "box", Chain: "bastion"}
+	hostKeyID, other := ServerID{Name: "box"}, ServerID{Name: "box", JumpChain: "bastion"}
 	if err := s.Set(t.Context(), hostKeyID, a, ByFingerprint); err != nil {
 		t.Fatal(err)
 	}
 
-	pins, err := s.Pins(hostKeyID)
+	pins, err := s.OwnAndTeamPins(hostKeyID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,18 +52,18 @@ func TestPinsBelongToOneServer(t *testing.T) { // R2
 	}
 
 	_, err = CheckPinned(hostKeyID, pins, b)
-	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey ||
+	if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey ||
 		!strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
 		t.Fatal(err)
 	}
 
-	if pins, err := s.Pins(other); err != nil || len(pins) != 0 {
+	if pins, err := s.OwnAndTeamPins(other); err != nil || len(pins) != 0 {
 		t.Fatal("a pin of one chain also applies to another:", pins, err)
 	}
-	if got := Algorithms(pins); !slices.Equal(got, []string{ssh.KeyAlgoED25519}) {
+	if got := AlgorithmsOfPins(pins); !slices.Equal(got, []string{ssh.KeyAlgoED25519}) {
 		t.Fatalf("Algorithms: got %v, want only ssh-ed25519", got)
 	}
-	if err := s.Remove(t.Context(), other); fault.Of(err).Exit != fault.NotFound {
+	if err := s.Remove(t.Context(), other); fault.Of(err).ExitStatus != fault.NotFound {
 		t.Fatalf("Remove: got %v, want exit fault.NotFound", err)
 	}
 
@@ -103,8 +103,8 @@ func TestKnownHostsEvidenceSkipsMalformedLines(t *testing.T) {
 		key  ssh.PublicKey
 		want string
 	}{
-		{"box", a, EvidenceKnown}, {"box", b, EvidenceOther}, {"[box]:2222", b, EvidenceKnown},
-		{"x.example", a, EvidenceKnown}, {"bad.example", a, ""}, {"10.1.1.1", a, EvidenceKnown}, {"BOX", a, EvidenceKnown},
+		{"box", a, EvidenceSameKey}, {"box", b, EvidenceDifferentKey}, {"[box]:2222", b, EvidenceSameKey},
+		{"x.example", a, EvidenceSameKey}, {"bad.example", a, ""}, {"10.1.1.1", a, EvidenceSameKey}, {"BOX", a, EvidenceSameKey},
 	} {
 		e, err := FindEvidence(linesFor(t, file, c.name), c.name, c.key, time.Now())
 		got := ""
@@ -124,7 +124,7 @@ func TestHashedKnownHostsAgreeWithSSHKeygen(t *testing.T) {
 		t.Skipf("ssh-keygen cannot hash here: %v %s", err, out)
 	}
 	for name, want := range map[string]int{"box": 1, "[box]:2222": 1, "other": 0} {
-		got := slices.DeleteFunc(linesFor(t, file, name), func(l KnownHostsLine) bool { return l.WithoutPort })
+		got := slices.DeleteFunc(linesFor(t, file, name), func(l KnownHostsLine) bool { return l.MatchedWithoutPort })
 		if len(got) != want {
 			t.Errorf("%s: %d lines, want %d", name, len(got), want)
 		}
@@ -162,13 +162,13 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 		}
 	}
 
-	if o := AlgorithmsWithoutPin(nil, lines); o[0] != ssh.CertAlgoED25519v01 {
+	if o := AlgorithmsForUnpinnedHost(nil, lines); o[0] != ssh.CertAlgoED25519v01 {
 		t.Errorf("AlgorithmsWithoutPin: got %v, want o[0] = %v", o, ssh.CertAlgoED25519v01)
 	}
 
 	for _, line := range []string{"@revoked * " + auth(host), "@revoked * " + auth(ca)} {
 		_, err := FindEvidence(linesFor(t, knownFile(t, line), "box"), "box", cert, now)
-		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey {
+		if f := fault.Of(err); f == nil || f.ExitStatus != fault.HostKey {
 			t.Errorf("%s: FindEvidence: got %v, want a fault with exit fault.HostKey", line, err)
 		}
 	}
@@ -191,7 +191,7 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 		"no revoked key":        knownFile(t, "@revoked box,other"),
 	} {
 		if lines, err := ReadKnownHosts([]string{file}, "box"); fault.Of(err) == nil ||
-			fault.Of(err).Exit != fault.HostKey || !strings.Contains(err.Error(), file) {
+			fault.Of(err).ExitStatus != fault.HostKey || !strings.Contains(err.Error(), file) {
 			t.Errorf("%s: ReadKnownHosts: got lines %v, error %v; want a host key fault that names the file", what, lines, err)
 		}
 	}
@@ -208,11 +208,11 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 
 func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 	k, _ := newKey(t)
-	o := AlgorithmsWithoutPin(nil, []KnownHostsLine{{Key: k}})
+	o := AlgorithmsForUnpinnedHost(nil, []KnownHostsLine{{Key: k}})
 	if o[0] != ssh.KeyAlgoED25519 || !slices.Contains(o, ssh.KeyAlgoRSASHA512) || slices.Contains(o, ssh.KeyAlgoRSA) {
 		t.Errorf("AlgorithmsWithoutPin: got %v, want ssh-ed25519 first, and RSA only with SHA-2", o)
 	}
-	if o := AlgorithmsWithoutPin([]string{"x"}, nil); !slices.Equal(o, []string{"x"}) {
+	if o := AlgorithmsForUnpinnedHost([]string{"x"}, nil); !slices.Equal(o, []string{"x"}) {
 		t.Errorf(`AlgorithmsWithoutPin: got %v, want ["x"]`, o)
 	}
 }
@@ -220,11 +220,11 @@ func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 func TestCheckFingerprintRefusesOtherFormats(t *testing.T) {
 	k, _ := newKey(t)
 	fp := ssh.FingerprintSHA256(k)
-	if CheckFingerprint(fp) != nil || CheckFingerprint(fp+"=") != nil || !HasFingerprint(fp+"=", k) {
+	if CheckFingerprintSyntax(fp) != nil || CheckFingerprintSyntax(fp+"=") != nil || !HasFingerprint(fp+"=", k) {
 		t.Errorf("fingerprint: got %v, want it accepted with and without padding", fp)
 	}
 	for _, bad := range []string{"", "MD5:aa", "SHA256:", "SHA256:abc", fp[7:], fp + "x"} {
-		if CheckFingerprint(bad) == nil {
+		if CheckFingerprintSyntax(bad) == nil {
 			t.Errorf("%q was taken", bad)
 		}
 	}

@@ -34,10 +34,10 @@ type KnownHostsLine struct {
 	Number int // line number, from 1
 	Marker string
 	Key    ssh.PublicKey
-	// WithoutPort is true if the host was looked up as [host]:port, but the line names it without a port. As in ssh,
+	// MatchedWithoutPort is true if the host was looked up as [host]:port, but the line names it without a port. As in ssh,
 	// such a line can only confirm or revoke the key that it contains. The line is ignored if the host presents a
 	// different key, or if it is a @cert-authority line.
-	WithoutPort bool
+	MatchedWithoutPort bool
 }
 
 // maxLineLength is the maximum length of a known_hosts line, in bytes. As in ssh, the file size is not limited:
@@ -62,7 +62,7 @@ func ReadKnownHosts(files []string, name string) ([]KnownHostsLine, error) {
 
 func readKnownHosts(file, name string) ([]KnownHostsLine, error) {
 	withoutPort, _, _ := net.SplitHostPort(name) // "" if name has no port
-	f, err := textfile.Open(file)
+	f, err := textfile.OpenInterruptible(file)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	}
@@ -84,7 +84,7 @@ func readKnownHosts(file, name string) ([]KnownHostsLine, error) {
 		}
 
 		marker, hosts, key, _, _, err := ssh.ParseKnownHosts(line)
-		if err != nil && (mayRevoke(line, name) || mayRevoke(line, withoutPort)) {
+		if err != nil && (malformedLineMayRevoke(line, name) || malformedLineMayRevoke(line, withoutPort)) {
 			return nil, fmt.Errorf("%s:%d: the revoked key is malformed", file, number)
 		}
 		if err != nil || (marker != "" && marker != markAuthority && marker != markRevoked) {
@@ -93,7 +93,7 @@ func readKnownHosts(file, name string) ([]KnownHostsLine, error) {
 
 		l := KnownHostsLine{File: file, Number: number, Marker: marker, Key: key}
 		if !matchesHost(hosts, name) {
-			if l.WithoutPort = matchesHost(hosts, withoutPort); !l.WithoutPort {
+			if l.MatchedWithoutPort = matchesHost(hosts, withoutPort); !l.MatchedWithoutPort {
 				continue
 			}
 		}
@@ -110,12 +110,12 @@ func readKnownHosts(file, name string) ([]KnownHostsLine, error) {
 	return out, scan.Err()
 }
 
-// mayRevoke reports whether a malformed line could revoke one of the host's keys. It ignores key types
-// outside defaultTypes, because fleet never accepts them.
-func mayRevoke(malformed []byte, name string) bool {
+// malformedLineMayRevoke reports whether a malformed line could revoke one of the host's keys. It ignores key types
+// outside preferredKeyTypes, because fleet never accepts them.
+func malformedLineMayRevoke(malformed []byte, name string) bool {
 	f := strings.Fields(string(malformed))
 	return len(f) > 1 && f[0] == "@"+markRevoked && matchesHost(strings.Split(f[1], ","), name) &&
-		(len(f) == 2 || slices.Contains(defaultTypes, f[2]))
+		(len(f) == 2 || slices.Contains(preferredKeyTypes, f[2]))
 }
 
 // matchesHost reports whether a line's host patterns match a name: at least one
@@ -182,26 +182,26 @@ type Evidence struct {
 	Kind string `json:"kind"` // known_hosts | cert-authority | known_hosts_other
 	File string `json:"file"`
 	Line int    `json:"line"`
-	// Expected is the fingerprint of the key in the line. It is set only for known_hosts_other.
-	Expected string `json:"expected,omitempty"`
+	// ExpectedFingerprint is the fingerprint of the key in the line. It is set only for known_hosts_other.
+	ExpectedFingerprint string `json:"expected,omitempty"`
 }
 
 // Kinds of evidence.
 const (
-	EvidenceKnown     = "known_hosts"
+	EvidenceSameKey   = "known_hosts"
 	EvidenceAuthority = "cert-authority"
-	// EvidenceOther means that the line lists a different key of the same type for the host.
-	EvidenceOther = "known_hosts_other"
+	// EvidenceDifferentKey means that the line lists a different key of the same type for the host.
+	EvidenceDifferentKey = "known_hosts_other"
 )
 
 func (e Evidence) String() string {
 	switch e.Kind {
-	case EvidenceKnown:
+	case EvidenceSameKey:
 		return fmt.Sprintf("%s:%d has the same key", e.File, e.Line)
 	case EvidenceAuthority:
 		return fmt.Sprintf("the host has a valid certificate from the authority in %s:%d", e.File, e.Line)
 	default:
-		return fmt.Sprintf("%s:%d has ANOTHER key: %s", e.File, e.Line, e.Expected)
+		return fmt.Sprintf("%s:%d has ANOTHER key: %s", e.File, e.Line, e.ExpectedFingerprint)
 	}
 }
 
@@ -215,13 +215,13 @@ func FindEvidence(lines []KnownHostsLine, name string, key ssh.PublicKey, now ti
 		case l.Marker == markRevoked && (same || signed):
 			return nil, fault.New(fault.HostKey, "host_key_revoked", "host key revoked: %s:%d revokes %s %s",
 				l.File, l.Number, l.Key.Type(), ssh.FingerprintSHA256(l.Key))
-		case l.Marker != "" && l.WithoutPort:
+		case l.Marker != "" && l.MatchedWithoutPort:
 		case l.Marker == markAuthority && signed && checkHostCert(key.(*ssh.Certificate), name, now) == nil:
 			out = append(out, Evidence{Kind: EvidenceAuthority, File: l.File, Line: l.Number})
 		case l.Marker == "" && same:
-			out = append(out, Evidence{Kind: EvidenceKnown, File: l.File, Line: l.Number})
-		case l.Marker == "" && !l.WithoutPort && l.Key.Type() == UnwrapCertificate(key).Type():
-			out = append(out, Evidence{Kind: EvidenceOther, File: l.File, Line: l.Number, Expected: ssh.FingerprintSHA256(l.Key)})
+			out = append(out, Evidence{Kind: EvidenceSameKey, File: l.File, Line: l.Number})
+		case l.Marker == "" && !l.MatchedWithoutPort && l.Key.Type() == UnwrapCertificate(key).Type():
+			out = append(out, Evidence{Kind: EvidenceDifferentKey, File: l.File, Line: l.Number, ExpectedFingerprint: ssh.FingerprintSHA256(l.Key)})
 		}
 	}
 
@@ -255,7 +255,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 		// not identify this host.
 		return errors.New("it does not list any hosts")
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
-		return fmt.Errorf("it expired at %s", printable.Time(time.Unix(int64(cert.ValidBefore), 0)))
+		return fmt.Errorf("it expired at %s", printable.LocalTime(time.Unix(int64(cert.ValidBefore), 0)))
 	}
 
 	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards, so match them
@@ -268,7 +268,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 }
 
 // WhyNoEvidence explains why the known_hosts files contain no evidence of the given kind for the key. The kind
-// is EvidenceKnown or EvidenceAuthority.
+// is EvidenceSameKey or EvidenceAuthority.
 func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 	lines, err := ReadKnownHosts(k.KnownHostsFiles, k.HostKeyID.Name)
 	if err != nil {
@@ -278,7 +278,7 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 	var reasons []string
 	cert, _ := k.Key.(*ssh.Certificate)
 	for _, l := range lines {
-		if l.Marker != markAuthority || l.WithoutPort {
+		if l.Marker != markAuthority || l.MatchedWithoutPort {
 			continue
 		}
 
@@ -292,7 +292,7 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 
 		if err := checkHostCert(cert, k.HostKeyID.Name, now); err != nil {
 			reasons = append(reasons, fmt.Sprintf("the host's certificate from the authority in %s is not valid: %s", at, err))
-		} else if kind == EvidenceKnown {
+		} else if kind == EvidenceSameKey {
 			reasons = append(reasons, fmt.Sprintf("%s lists the authority that signed the host's certificate, not the host's own key", at))
 		} else {
 			reasons = append(reasons, "CASignatureAlgorithms does not allow the signature of the host's certificate")

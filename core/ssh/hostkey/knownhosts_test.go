@@ -90,7 +90,7 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 			}
 
 			for _, l := range linesFor(t, file, name) {
-				if !l.WithoutPort {
+				if !l.MatchedWithoutPort {
 					got = append(got, l.Number)
 				}
 			}
@@ -125,9 +125,9 @@ func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	k, _ := newKey(t)
 	const fp = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
-	jump := SeenKey{HostKeyID: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, IsJumpHost: true}
+	jump := SeenKey{HostKeyID: ServerID{Name: "[j]:2222"}, Key: k, HopNames: []string{"bastion", "[j]:2222", "j"}, IsJumpHost: true}
 
-	target := SeenKey{HostKeyID: Server{Name: "box"}, Key: k, Names: []string{"box"}}
+	target := SeenKey{HostKeyID: ServerID{Name: "box"}, Key: k, HopNames: []string{"box"}}
 	for arg, want := range map[string][2]bool{
 		fp: {false, true}, "bastion=" + fp: {true, false}, "[j]:2222=" + fp + "=": {true, false}, "BOX=" + fp: {false, true}, "x=" + fp: {false, false},
 	} {
@@ -138,7 +138,7 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 		if got := [2]bool{f[0].IsFor(jump), f[0].IsFor(target)}; got != want {
 			t.Errorf("%s: %v, want %v", arg, got, want)
 		}
-		err = CheckHops(f, [][]string{jump.Names, target.Names})
+		err = CheckFingerprintHops(f, [][]string{jump.HopNames, target.HopNames})
 		if (err == nil) != (want[0] || want[1]) {
 			t.Errorf("%s: CheckHops: got %v, want success only if the fingerprint matches a hop", arg, err)
 		}

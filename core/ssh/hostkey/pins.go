@@ -29,30 +29,30 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Server is the identity under which a server's keys are pinned. It consists of the host key name
+// ServerID is the identity under which a server's keys are pinned. It consists of the host key name
 // (HostKeyAlias, host, or [host]:port) and the jump hosts that lead to the server.
-type Server struct {
-	Name  string
-	Chain string // "" for a direct connection
+type ServerID struct {
+	Name      string
+	JumpChain string // "" for a direct connection
 }
 
-func (p Server) String() string {
-	if p.Chain == "" {
+func (p ServerID) String() string {
+	if p.JumpChain == "" {
 		return p.Name
 	}
-	return p.Name + ChainSeparator + p.Chain
+	return p.Name + ChainSeparator + p.JumpChain
 }
 
-// ChainSeparator separates the name from the chain in Server.String.
+// ChainSeparator separates the name from the chain in ServerID.String.
 const ChainSeparator = " via "
 
-// Values of Pin.By, which say how the person confirmed the key.
+// Values of Pin.ConfirmedBy, which say how the person confirmed the key.
 const (
 	ByPrompt        = "prompt"
 	ByFingerprint   = "fingerprint"
 	ByKnownHosts    = "known_hosts"
 	ByCertAuthority = "cert-authority"
-	ByUnchanged     = "unchanged" // the same host has the same key pinned behind other jump hosts
+	ByOtherRoutePin = "unchanged" // the same host has the same key pinned behind other jump hosts
 	ByTeam          = "team"      // a member of the person's team has confirmed it
 )
 
@@ -61,34 +61,34 @@ type Pin struct {
 	Type        string        `json:"type"` // for example ssh-ed25519
 	Key         string        `json:"key"`  // the wire format in base64
 	Fingerprint string        `json:"fingerprint"`
-	By          string        `json:"by"`
-	At          wire.TimeText `json:"at"`
+	ConfirmedBy string        `json:"by"`
+	PinnedAt    wire.TimeText `json:"at"`
 }
 
-// Entry holds the pins for one Server.
-type Entry struct {
-	Name  string `json:"name"`
-	Chain string `json:"chain,omitempty"`
-	Keys  []Pin  `json:"keys"`
+// ServerPins holds the pins for one ServerID.
+type ServerPins struct {
+	Name       string `json:"name"`
+	JumpChain  string `json:"chain,omitempty"`
+	PinnedKeys []Pin  `json:"keys"`
 }
 
 type pinFile struct {
-	Entries []Entry `json:"entries"`
+	Entries []ServerPins `json:"entries"`
 }
 
 // Store is the file that holds a person's pins.
 type Store struct {
 	path string
 	// Each new connection looks up pins several times, so the files are parsed only after a change.
-	ownPins        durable.Cached[pinFile]
-	teamPinsByPath sync.Map // from the path of a team's file to its *durable.Cached[[]Entry]
+	ownPinsCache    durable.CachedJSON[pinFile]
+	teamCacheByPath sync.Map // from the path of a team's file to its *durable.CachedJSON[[]Entry]
 }
 
 // OpenStore returns the store in the person's state directory.
 func OpenStore(dir string) *Store { return &Store{path: filepath.Join(dir, "pins.json")} }
 
 // List returns all entries, sorted by name and chain. It has a team's pin unless the person has pinned the same key.
-func (s *Store) List() ([]Entry, error) {
+func (s *Store) List() ([]ServerPins, error) {
 	var f pinFile
 	if err := durable.ReadJSON(s.path, &f); err != nil {
 		return nil, err
@@ -99,22 +99,22 @@ func (s *Store) List() ([]Entry, error) {
 		return nil, err
 	}
 
-	own := map[Server]string{}
+	own := map[ServerID]string{}
 	for _, e := range f.Entries {
-		for _, pin := range e.Keys {
-			own[Server{e.Name, e.Chain}] = pin.Key
+		for _, pin := range e.PinnedKeys {
+			own[ServerID{e.Name, e.JumpChain}] = pin.Key
 		}
 	}
 
 	for _, e := range shared {
-		if len(e.Keys) > 0 && own[Server{e.Name, e.Chain}] != e.Keys[0].Key {
+		if len(e.PinnedKeys) > 0 && own[ServerID{e.Name, e.JumpChain}] != e.PinnedKeys[0].Key {
 			f.Entries = append(f.Entries, e)
 		}
 	}
 
 	sort.SliceStable(f.Entries, func(i, j int) bool {
 		a, b := f.Entries[i], f.Entries[j]
-		return a.Name < b.Name || (a.Name == b.Name && a.Chain < b.Chain)
+		return a.Name < b.Name || (a.Name == b.Name && a.JumpChain < b.JumpChain)
 	})
 
 	return f.Entries, nil
@@ -143,20 +143,20 @@ func stampOf(file string) string {
 }
 
 // OwnPins returns the keys that the person has pinned for p.
-func (s *Store) OwnPins(p Server) ([]Pin, error) {
-	f, err := s.ownPins.Read(s.path)
+func (s *Store) OwnPins(p ServerID) ([]Pin, error) {
+	f, err := s.ownPinsCache.Read(s.path)
 	return pinsOf(f.Entries, p), err
 }
 
 // PinnedOnOtherRoute reports whether a key is pinned for the same host and port, behind other jump hosts or none. All such
 // routes must agree, because one may have a key that was replaced since, or lead to another site's host with that address.
-func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) (pinned bool) {
+func (s *Store) PinnedOnOtherRoute(p ServerID, key ssh.PublicKey) (pinned bool) {
 	entries, _ := s.List() // the connection has reported an error
 	for _, e := range entries {
-		if e.Name != p.Name || e.Chain == p.Chain {
+		if e.Name != p.Name || e.JumpChain == p.JumpChain {
 			continue
 		}
-		if pinned, _ = CheckPinned(p, e.Keys, key); !pinned {
+		if pinned, _ = CheckPinned(p, e.PinnedKeys, key); !pinned {
 			return false
 		}
 	}
@@ -165,23 +165,23 @@ func (s *Store) PinnedOnOtherRoute(p Server, key ssh.PublicKey) (pinned bool) {
 
 // PinOf returns the pin for a key.
 func PinOf(key ssh.PublicKey, by string) Pin {
-	return Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()), Fingerprint: ssh.FingerprintSHA256(key), By: by}
+	return Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()), Fingerprint: ssh.FingerprintSHA256(key), ConfirmedBy: by}
 }
 
 // Set pins the given key for p, replacing any existing pins. It also stores how the person confirmed the key
-// (see Pin.By).
-func (s *Store) Set(ctx context.Context, p Server, key ssh.PublicKey, by string) error {
+// (see Pin.ConfirmedBy).
+func (s *Store) Set(ctx context.Context, p ServerID, key ssh.PublicKey, by string) error {
 	pin := PinOf(key, by)
-	pin.At = wire.TimeTextOf(time.Now())
+	pin.PinnedAt = wire.TimeTextOf(time.Now())
 	return s.update(ctx, func(f *pinFile) error {
 		f.removeEntry(p)
-		f.Entries = append(f.Entries, Entry{Name: p.Name, Chain: p.Chain, Keys: []Pin{pin}})
+		f.Entries = append(f.Entries, ServerPins{Name: p.Name, JumpChain: p.JumpChain, PinnedKeys: []Pin{pin}})
 		return nil
 	})
 }
 
 // Remove removes the pins of p. It returns an error if there are none.
-func (s *Store) Remove(ctx context.Context, p Server) error {
+func (s *Store) Remove(ctx context.Context, p ServerID) error {
 	return s.update(ctx, func(f *pinFile) error {
 		if !f.removeEntry(p) {
 			return fault.New(fault.NotFound, "not_found", "no key is pinned for %s", p)
@@ -190,9 +190,9 @@ func (s *Store) Remove(ctx context.Context, p Server) error {
 	})
 }
 
-func (f *pinFile) removeEntry(p Server) bool {
+func (f *pinFile) removeEntry(p ServerID) bool {
 	for i, e := range f.Entries {
-		if e.Name == p.Name && e.Chain == p.Chain {
+		if e.Name == p.Name && e.JumpChain == p.JumpChain {
 			f.Entries = append(f.Entries[:i], f.Entries[i+1:]...)
 			return true
 		}
@@ -207,7 +207,7 @@ func (s *Store) update(ctx context.Context, change func(*pinFile) error) error {
 
 // CheckPinned compares a server's host key with the keys pinned for that server. It returns true if the key is
 // pinned, false if there are no pins, and an error if only other keys are pinned.
-func CheckPinned(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
+func CheckPinned(p ServerID, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	if len(pins) == 0 {
 		return false, nil
 	}
@@ -232,8 +232,8 @@ func UnwrapCertificate(key ssh.PublicKey) ssh.PublicKey {
 	return key
 }
 
-// Algorithms returns the host key algorithms for the pinned keys.
-func Algorithms(pins []Pin) []string {
+// AlgorithmsOfPins returns the host key algorithms for the pinned keys.
+func AlgorithmsOfPins(pins []Pin) []string {
 	var out []string
 	for _, p := range pins {
 		out = append(out, algorithmsOf(p.Type)...)
@@ -258,14 +258,14 @@ func algorithmsOf(keyType string) []string {
 	return []string{keyType}
 }
 
-// defaultTypes are the key types in OpenSSH's order of preference.
-var defaultTypes = []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSA}
+// preferredKeyTypes are the key types in OpenSSH's order of preference.
+var preferredKeyTypes = []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSA}
 
-// AlgorithmsWithoutPin returns the host key algorithms to offer to a host that has no pinned key. If the person
+// AlgorithmsForUnpinnedHost returns the host key algorithms to offer to a host that has no pinned key. If the person
 // configured a list, it is returned unchanged. Otherwise, certificate algorithms come first if known_hosts has
 // a certificate authority for the host. Next come the key types that known_hosts lists for the host, and then
 // the remaining types in OpenSSH's order.
-func AlgorithmsWithoutPin(configured []string, known []KnownHostsLine) []string {
+func AlgorithmsForUnpinnedHost(configured []string, known []KnownHostsLine) []string {
 	if len(configured) > 0 {
 		return configured
 	}
@@ -282,8 +282,8 @@ func AlgorithmsWithoutPin(configured []string, known []KnownHostsLine) []string 
 	}
 
 	for _, l := range known {
-		if l.Marker == markAuthority && !l.WithoutPort {
-			for _, t := range defaultTypes {
+		if l.Marker == markAuthority && !l.MatchedWithoutPort {
+			for _, t := range preferredKeyTypes {
 				for _, a := range algorithmsOf(t) {
 					add(certAlgorithmByKeyAlgorithm[a])
 				}
@@ -297,7 +297,7 @@ func AlgorithmsWithoutPin(configured []string, known []KnownHostsLine) []string 
 		}
 	}
 
-	for _, t := range defaultTypes {
+	for _, t := range preferredKeyTypes {
 		add(algorithmsOf(t)...)
 	}
 
@@ -322,8 +322,8 @@ func CertificateAlgorithms(algorithms []string) []string {
 	return out
 }
 
-// CheckFingerprint returns an error unless "want" has the form SHA256:…, as printed by ssh-keygen -l.
-func CheckFingerprint(want string) error {
+// CheckFingerprintSyntax returns an error unless "want" has the form SHA256:…, as printed by ssh-keygen -l.
+func CheckFingerprintSyntax(want string) error {
 	if !wire.IsFingerprint(want) {
 		return fault.Usagef("%q is not a fingerprint of the form SHA256:…, as printed by ssh-keygen -l", want)
 	}

@@ -30,11 +30,11 @@ func (s *Store) teamPinFiles() []string {
 }
 
 // teamEntries returns the pins of all teams. A server can have several entries.
-func (s *Store) teamEntries() ([]Entry, error) {
-	var all []Entry
+func (s *Store) teamEntries() ([]ServerPins, error) {
+	var all []ServerPins
 	for _, file := range s.teamPinFiles() {
-		cached, _ := s.teamPinsByPath.LoadOrStore(file, new(durable.Cached[[]Entry]))
-		entries, err := cached.(*durable.Cached[[]Entry]).Read(file)
+		cached, _ := s.teamCacheByPath.LoadOrStore(file, new(durable.CachedJSON[[]ServerPins]))
+		entries, err := cached.(*durable.CachedJSON[[]ServerPins]).Read(file)
 		if err != nil {
 			return nil, err
 		}
@@ -44,15 +44,15 @@ func (s *Store) teamEntries() ([]Entry, error) {
 }
 
 // TeamPins returns the keys that teams have pinned for p.
-func (s *Store) TeamPins(p Server) ([]Pin, error) {
+func (s *Store) TeamPins(p ServerID) ([]Pin, error) {
 	entries, err := s.teamEntries()
 	return pinsOf(entries, p), err
 }
 
-func pinsOf(entries []Entry, p Server) (pins []Pin) {
+func pinsOf(entries []ServerPins, p ServerID) (pins []Pin) {
 	for _, e := range entries {
-		if e.Name == p.Name && e.Chain == p.Chain {
-			pins = append(pins, e.Keys...)
+		if e.Name == p.Name && e.JumpChain == p.JumpChain {
+			pins = append(pins, e.PinnedKeys...)
 		}
 	}
 	return pins
@@ -61,9 +61,9 @@ func pinsOf(entries []Entry, p Server) (pins []Pin) {
 // CodeDisputed is the code of the error for a server with two different pins.
 const CodeDisputed = "host_key_disputed"
 
-// Pins returns the keys that the person or a team has pinned for p. If they differ, it returns an error, because fleet
+// OwnAndTeamPins returns the keys that the person or a team has pinned for p. If they differ, it returns an error, because fleet
 // cannot know which one is right (R2).
-func (s *Store) Pins(p Server) ([]Pin, error) {
+func (s *Store) OwnAndTeamPins(p ServerID) ([]Pin, error) {
 	own, ownErr := s.OwnPins(p)
 	shared, sharedErr := s.TeamPins(p)
 	if err := cmp.Or(ownErr, sharedErr); err != nil || len(shared) == 0 {
@@ -78,7 +78,7 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 	var said []string
 	for _, pin := range all {
 		who := "you have pinned "
-		if pin.By == ByTeam {
+		if pin.ConfirmedBy == ByTeam {
 			who = "the team has pinned "
 		}
 		said = append(said, who+pin.Fingerprint)
@@ -86,5 +86,5 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 
 	return nil, fault.New(fault.HostKey, CodeDisputed, "conflicting host key pins: %s: %s", p, strings.Join(said, ", and ")).
 		WithHint("check the fingerprint on the host and confirm it with fleet trust; to use the team's pin instead, run:\nfleet trust rm %s",
-			printable.Shell(p.String()))
+			printable.ShellCommand(p.String()))
 }

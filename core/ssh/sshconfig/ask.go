@@ -21,69 +21,69 @@ const (
 	maxOutputBytes = 1 << 20
 )
 
-// answer holds the output of ssh -G for a destination, along with ssh's defaults.
-type answer struct {
-	dump     dump
-	defaults *defaults
-	origin   string
-	warnings []string // from ssh's standard error
+// queryResult holds the output of ssh -G for a destination, along with ssh's defaults.
+type queryResult struct {
+	dump       dump
+	defaults   *sshDefaults
+	originText string
+	warnings   []string // from ssh's standard error
 }
 
-// defaults is the output of ssh -G without any configuration. Comparing it with the output for a host reveals
+// sshDefaults is the output of ssh -G without any configuration. Comparing it with the output for a host reveals
 // which options the person set. It also records how the installed ssh expands % tokens.
-type defaults struct {
+type sshDefaults struct {
 	dump dump
-	// expandsPaths is true if this ssh expands IdentityAgent and UserKnownHostsFile before
+	// sshExpandsPaths is true if this ssh expands IdentityAgent and UserKnownHostsFile before
 	// it prints them, as OpenSSH does since 8.4.
-	expandsPaths bool
-	// hasJumpToken is true if this ssh supports %j and includes it in %C.
-	hasJumpToken bool
+	sshExpandsPaths bool
+	// supportsJumpToken is true if this ssh supports %j and includes it in %C.
+	supportsJumpToken bool
 }
 
 // queryHost gets a host's configuration from the cache, or else by running ssh. If ssh's defaults are not cached,
 // it runs ssh a second time to learn them. Set "show" if the answer is for display and must include the
 // configured LogLevel.
-func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool) (*answer, error) {
+func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool) (*queryResult, error) {
 	program, err := r.findSSH()
 	if err != nil {
 		return nil, err
 	}
 
-	seen := r.readInputs(program, host, f)
+	seen := r.hashCacheInputs(program, host, f)
 	if show && seen.setsLogLevel {
-		seen.key, seen.whyNotCacheable = "", "the cached output of ssh -G does not contain the LogLevel"
+		seen.cacheKey, seen.whyNotCacheable = "", "the cached output of ssh -G does not contain the LogLevel"
 	}
 
-	if text, ok := r.Cache.get(seen.key); ok && seen.defaults != nil {
+	if text, ok := r.Cache.get(seen.cacheKey); ok && seen.defaults != nil {
 		text, warnings, _ := strings.Cut(text, "\x00")
-		a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from the cache", warnings: problemLines(warnings)}
-		a.dump.replace("loglevel", seen.defaults.dump.first("loglevel"))
+		a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from the cache", warnings: problemLines(warnings)}
+		a.dump.replaceValue("loglevel", seen.defaults.dump.firstValue("loglevel"))
 		return a, nil
 	}
 
 	args := []string{"-G"}
 	switch {
-	case seen.key != "":
+	case seen.cacheKey != "":
 		args = append(args, "-vvv") // the debug log shows which files and conditions affect the result
-	case r.Cache != nil && seen.programKey == "" && !show:
+	case r.Cache != nil && seen.defaultsCacheKey == "" && !show:
 		args = append(args, "-v") // to learn the version of ssh, which queryDefaults needs
 	}
 
 	args = append(append(append(args, f.Args()...), "--"), host)
-	run := r.run
-	if r.Terminal != nil && seen.mayRunPrograms() {
-		run = r.runAttended
+	run := r.runSSH
+	if r.Terminal != nil && seen.mayRunMatchExec() {
+		run = r.runSSHAtTerminal
 	}
 
 	whileNeeded, stop := ctx, func() {}
-	if seen.mayRunPrograms() {
+	if seen.mayRunMatchExec() {
 		whileNeeded, stop = cancelWhenNotNeeded(ctx)
 	}
 
 	text, errOut, err := run(whileNeeded, program, args, host)
 	stop()
-	if err != nil && isNotNeeded(whileNeeded) {
-		return nil, ErrNotNeeded
+	if err != nil && wasCanceledAsUnneeded(whileNeeded) {
+		return nil, ErrConnNotNeeded
 	}
 	if err != nil {
 		return nil, err
@@ -96,26 +96,26 @@ func (r Resolver) queryHost(ctx context.Context, host string, f Flags, show bool
 		}
 	}
 
-	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: problemLines(errOut)}
-	if seen.key != "" {
-		a.dump.replace("loglevel", seen.defaults.dump.first("loglevel"))
-		seen.whyNotCacheable = r.cacheAnswer(seen, r.readInputs(program, host, f), trace, a, text)
+	a := &queryResult{dump: parseDump(text), defaults: seen.defaults, originText: "from ssh -G", warnings: problemLines(errOut)}
+	if seen.cacheKey != "" {
+		a.dump.replaceValue("loglevel", seen.defaults.dump.firstValue("loglevel"))
+		seen.whyNotCacheable = r.cacheIfSafe(seen, r.hashCacheInputs(program, host, f), trace, a, text)
 	}
 
 	if r.Cache != nil && seen.whyNotCacheable != "" {
-		a.origin += ", not cached: " + seen.whyNotCacheable
+		a.originText += ", not cached: " + seen.whyNotCacheable
 	}
 
 	return a, nil
 }
 
-// cacheAnswer caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
+// cacheIfSafe caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
 // Otherwise it returns the reason for not caching it.
-func (r Resolver) cacheAnswer(before, after *cacheInputs, t *debugTrace, a *answer, text string) string {
+func (r Resolver) cacheIfSafe(before, after *cacheInputs, t *debugTrace, a *queryResult, text string) string {
 	switch {
-	case after.key != before.key || !after.unchangedSince(before):
+	case after.cacheKey != before.cacheKey || !after.unchangedSince(before):
 		return "a configuration file changed while ssh ran"
-	case !before.areFilesStable(r.Cache.now()):
+	case !before.areFilesOldEnough(r.Cache.now()):
 		return "a configuration file changed a moment ago"
 	}
 
@@ -130,10 +130,10 @@ func (r Resolver) cacheAnswer(before, after *cacheInputs, t *debugTrace, a *answ
 		}
 	}
 
-	if why := before.compareTrace(t); why != "" {
+	if why := before.describeTraceMismatch(t); why != "" {
 		return why
 	}
-	if err := r.Cache.put(before.key, text+"\x00"+strings.Join(a.warnings, "\n")); err != nil {
+	if err := r.Cache.put(before.cacheKey, text+"\x00"+strings.Join(a.warnings, "\n")); err != nil {
 		return err.Error()
 	}
 
@@ -142,10 +142,10 @@ func (r Resolver) cacheAnswer(before, after *cacheInputs, t *debugTrace, a *answ
 
 // whyNotCacheable returns why this answer must not be cached, or "" if it can be. An answer is not cached if it may
 // contain secrets, or if it depends on something that fleet cannot observe, such as the network.
-func (a *answer) whyNotCacheable() string {
-	cnames, host := a.dump.first("canonicalizepermittedcnames"), a.dump.first("hostname")
+func (a *queryResult) whyNotCacheable() string {
+	cnames, host := a.dump.firstValue("canonicalizepermittedcnames"), a.dump.firstValue("hostname")
 	switch {
-	case a.dump.first("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
+	case a.dump.firstValue("canonicalizehostname") != "false", cnames != "" && !isNone(cnames):
 		return "CanonicalizeHostname depends on the network"
 	case strings.Contains(host, ":") && strings.Contains(host, "%"):
 		return "the address names a network interface"
@@ -173,8 +173,8 @@ const (
 // queryDefaults runs ssh -G without a configuration file and caches the answer. It passes a few options that
 // reveal how this ssh handles tokens. If ssh is a wrapper script, the program behind it could change
 // unnoticed, so the cache key also includes the version that ssh reports.
-func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cacheInputs, version string) (*defaults, error) {
-	key := seen.programKey
+func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cacheInputs, version string) (*sshDefaults, error) {
+	key := seen.defaultsCacheKey
 	if key == "" && version != "" {
 		seen.addToDigest("version", version)
 		key = seen.digest()
@@ -184,10 +184,10 @@ func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cache
 	}
 
 	probe := []string{"-G", "-F", "/dev/null", "-J", placeholderJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", placeholderHost}
-	text, _, err := r.run(ctx, program, probe, placeholderHost)
+	text, _, err := r.runSSH(ctx, program, probe, placeholderHost)
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
 		// Try again without the extra options, because OpenSSH before 7.3 has neither -J nor IdentityAgent.
-		text, _, err = r.run(ctx, program, []string{"-G", "-F", "/dev/null", "--", placeholderHost}, placeholderHost)
+		text, _, err = r.runSSH(ctx, program, []string{"-G", "-F", "/dev/null", "--", placeholderHost}, placeholderHost)
 	}
 	if err != nil {
 		return nil, err
@@ -197,29 +197,29 @@ func (r Resolver) queryDefaults(ctx context.Context, program string, seen *cache
 	return parseDefaults(text), nil
 }
 
-func parseDefaults(text string) *defaults {
+func parseDefaults(text string) *sshDefaults {
 	d := parseDump(text)
-	p := expander{localHost: localHost(), hostName: d.first("hostname"), userName: d.first("user"), port: 22, jump: placeholderJump}
-	return &defaults{dump: d.without("proxyjump", "controlpath", "identityagent"),
-		expandsPaths: d.first("identityagent") == "%",
-		hasJumpToken: d.first("controlpath") == p.connectionHash(true)}
+	p := expander{localHost: localHost(), hostName: d.firstValue("hostname"), remoteUser: d.firstValue("user"), port: 22, lastJumpHost: placeholderJump}
+	return &sshDefaults{dump: d.without("proxyjump", "controlpath", "identityagent"),
+		sshExpandsPaths:   d.firstValue("identityagent") == "%",
+		supportsJumpToken: d.firstValue("controlpath") == p.connectionHash(true)}
 }
 
-// run runs ssh without a terminal, and returns its standard output and standard error.
-func (r Resolver) run(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
-	return query{r.UserEnv, program, args, host}.run(ctx, queryTimeout, runUnattended)
+// runSSH runs ssh without a terminal, and returns its standard output and standard error.
+func (r Resolver) runSSH(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
+	return sshInvocation{r.UserEnv, program, args, host}.run(ctx, queryTimeout, runInOwnProcessGroup)
 }
 
-// runAttended is like run, but uses the terminal if there is one.
-func (r Resolver) runAttended(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
+// runSSHAtTerminal is like run, but uses the terminal if there is one.
+func (r Resolver) runSSHAtTerminal(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
 	if terminal := r.Terminal(); terminal != nil {
-		return terminal.run(ctx, query{r.UserEnv, program, args, host})
+		return terminal.runSSH(ctx, sshInvocation{r.UserEnv, program, args, host})
 	}
-	return r.run(ctx, program, args, host)
+	return r.runSSH(ctx, program, args, host)
 }
 
-// runUnattended uses a separate process group, so that fleet can kill ssh together with any Match exec programs.
-func runUnattended(cmd *exec.Cmd, _ *limitedBuffer) error {
+// runInOwnProcessGroup uses a separate process group, so that fleet can kill ssh together with any Match exec programs.
+func runInOwnProcessGroup(cmd *exec.Cmd, _ *limitedBuffer) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	return cmd.Run()
 }
@@ -227,7 +227,7 @@ func runUnattended(cmd *exec.Cmd, _ *limitedBuffer) error {
 // stopSSH ends an ssh whose context is done.
 func stopSSH(ctx context.Context, cmd *exec.Cmd) error {
 	switch hasOwnGroup := cmd.SysProcAttr != nil; {
-	case isNotNeeded(ctx):
+	case wasCanceledAsUnneeded(ctx):
 		return terminateTree(cmd.Process.Pid)
 	case hasOwnGroup:
 		return killGroup(cmd)
@@ -237,8 +237,8 @@ func stopSSH(ctx context.Context, cmd *exec.Cmd) error {
 
 func killGroup(cmd *exec.Cmd) error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 
-// query is one call of ssh -G.
-type query struct {
+// sshInvocation is one call of ssh -G.
+type sshInvocation struct {
 	userEnv *UserEnv
 	program string
 	args    []string
@@ -248,7 +248,7 @@ type query struct {
 // runner starts ssh and waits for it.
 type runner func(cmd *exec.Cmd, stderr *limitedBuffer) error
 
-func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
+func (q sshInvocation) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
@@ -259,7 +259,7 @@ func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, e
 	}
 	cmd.Cancel = func() error { return stopSSH(ctx, cmd) }
 	cmd.WaitDelay = time.Second
-	stdout, stderr := &limitedBuffer{remaining: maxOutputBytes, onFull: cancel}, &limitedBuffer{remaining: maxOutputBytes}
+	stdout, stderr := &limitedBuffer{bytesLeft: maxOutputBytes, onFull: cancel}, &limitedBuffer{bytesLeft: maxOutputBytes}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 
 	err = run(cmd, stderr)
@@ -268,16 +268,16 @@ func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, e
 	}
 
 	switch {
-	case stdout.remaining == 0:
+	case stdout.bytesLeft == 0:
 		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", q.host, maxOutputBytes)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return "", "", timeoutError(q.host, limit, stderr.String())
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
 	case err != nil && strings.HasPrefix(stderr.String(), "No user exists for uid"):
-		return "", "", errNoAccount
+		return "", "", errNoPasswdEntry
 	case err != nil:
-		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, errorMessage(stderr.String(), err.Error()))
+		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, errorFromStderr(stderr.String(), err.Error()))
 		f.Err = err
 		return "", "", f
 	}
@@ -297,9 +297,9 @@ func timeoutError(host string, limit time.Duration, stderr string) error {
 // maxQuotedBytes is how many bytes of a program's last output timeoutError quotes.
 const maxQuotedBytes = 2 << 10
 
-// errorMessage extracts the error message from ssh's standard error. ssh may print the message and its file
+// errorFromStderr extracts the error message from ssh's standard error. ssh may print the message and its file
 // position on separate lines.
-func errorMessage(stderr, fallback string) string {
+func errorFromStderr(stderr, fallback string) string {
 	lines := problemLines(stderr)
 	switch n := len(lines); {
 	case n == 0:
@@ -318,16 +318,16 @@ const maxErrorLines = 4
 type limitedBuffer struct {
 	mu        sync.Mutex
 	buf       bytes.Buffer
-	remaining int
+	bytesLeft int
 	onFull    func()
 }
 
 func (l *limitedBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := min(len(p), l.remaining)
+	n := min(len(p), l.bytesLeft)
 	l.buf.Write(p[:n])
-	if l.remaining -= n; l.remaining == 0 && l.onFull != nil {
+	if l.bytesLeft -= n; l.bytesLeft == 0 && l.onFull != nil {
 		l.onFull()
 	}
 	return len(p), nil

@@ -62,9 +62,9 @@ func TestWarningsAreShownWithCachedAnswers(t *testing.T) {
 	w := newWorld(t)
 	w.write("config", "User u\n")
 	for i := range 2 {
-		c := w.ask("box", Flags{Identities: []string{"/is/not/there"}})
+		c := w.ask("box", Flags{IdentityFiles: []string{"/is/not/there"}})
 		if cached(c) != (i == 1) || len(c.Warnings()) != 1 || !strings.Contains(c.Warnings()[0], "/is/not/there") || len(c.MissingIdentities) != 1 {
-			t.Errorf("ask: got %v, %v; want one warning about the missing identity, cached on the second call", c.Origin(), c.Warnings())
+			t.Errorf("ask: got %v, %v; want one warning about the missing identity, cached on the second call", c.DescribeOrigin(), c.Warnings())
 		}
 	}
 }
@@ -74,19 +74,19 @@ func TestCachedAnswerForAccountConfiguration(t *testing.T) {
 	needSSH(t)
 	r := Resolver{Getenv: os.Getenv, Cache: testCache(t)}
 	for range 2 {
-		c, err := r.Inspect(t.Context(), "host-of-no-one.invalid", Flags{})
+		c, err := r.ResolveForDisplay(t.Context(), "host-of-no-one.invalid", Flags{})
 		if err != nil {
 			t.Skipf("this account's configuration is not usable: %v", err)
 		}
 
-		fresh, err := Resolver{Getenv: os.Getenv}.Inspect(t.Context(), "host-of-no-one.invalid", Flags{})
+		fresh, err := Resolver{Getenv: os.Getenv}.ResolveForDisplay(t.Context(), "host-of-no-one.invalid", Flags{})
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		for i, l := range fresh.ExpandedLines() {
 			if c.ExpandedLines()[i] != l {
-				t.Errorf("%s: %v, want %v", c.Origin(), c.ExpandedLines()[i], l)
+				t.Errorf("%s: %v, want %v", c.DescribeOrigin(), c.ExpandedLines()[i], l)
 			}
 		}
 	}
@@ -100,10 +100,10 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	f := Flags{ConfigFile: "c", Identities: []string{"k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, Jump: "j", Options: []string{"IdentityFile=k"}}
+	f := Flags{ConfigFile: "c", IdentityFiles: []string{"k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, ProxyJump: "j", Options: []string{"IdentityFile=k"}}
 	a := f.WithAbsolutePaths()
 	want := strings.Join([]string{dir + "/k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, " ")
-	if a.ConfigFile != dir+"/c" || strings.Join(a.Identities, " ") != want || a.Jump != "j" || f.Identities[0] != "k" {
+	if a.ConfigFile != dir+"/c" || strings.Join(a.IdentityFiles, " ") != want || a.ProxyJump != "j" || f.IdentityFiles[0] != "k" {
 		t.Errorf("Absolute: got %+v, want absolute file names, with the jump host and the original unchanged", a)
 	}
 
@@ -132,7 +132,7 @@ func TestAddressNeedsNoSSH(t *testing.T) {
 		}
 	}
 
-	for _, f := range []Flags{{Jump: "x"}, {ConfigFile: "x"}, {Options: []string{"Port=1"}}} {
+	for _, f := range []Flags{{ProxyJump: "x"}, {ConfigFile: "x"}, {Options: []string{"Port=1"}}} {
 		if _, err := r.Resolve(t.Context(), "u@192.0.2.1", f); !errors.Is(err, errNoSSH) {
 			t.Errorf(`%+v: Resolve("u@192.0.2.1", f): got %v, want errNoSSH`, f, err)
 		}

@@ -55,14 +55,14 @@ func (w *world) ask(dest string, f Flags) *Config {
 	return c
 }
 
-func cached(c *Config) bool { return c.Origin() == "from the cache" }
+func cached(c *Config) bool { return c.DescribeOrigin() == "from the cache" }
 
 // keep resolves dest twice. The second result must come from the cache.
 func (w *world) keep(dest string, f Flags) {
 	w.Helper()
 	w.ask(dest, f)
 	if c := w.ask(dest, f); !cached(c) {
-		w.Fatal("not cached: ", c.Origin())
+		w.Fatal("not cached: ", c.DescribeOrigin())
 	}
 }
 
@@ -102,7 +102,7 @@ func TestCachedAnswerIsNotUsedAfterChange(t *testing.T) {
 			}
 
 			fresh := Resolver{Getenv: os.Getenv}
-			want, err := fresh.Inspect(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
+			want, err := fresh.ResolveForDisplay(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 			if err != nil || want.User != c.User || want.Port != c.Port || fmt.Sprint(want.IdentityFiles) != fmt.Sprint(c.IdentityFiles) {
 				t.Errorf("%+v\nwant %+v, %v", c, want, err)
 			}
@@ -136,7 +136,7 @@ func TestFileModeRefusedBySSHIsNotCached(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, err := w.r.Inspect(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
+	_, err := w.r.ResolveForDisplay(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 	if err == nil || !strings.Contains(err.Error(), "Bad owner or permissions") {
 		t.Fatalf(`Inspect: got %v, want an error containing "Bad owner or permissions"`, err)
 	}
@@ -147,14 +147,14 @@ func TestCacheDependsOnArgumentsAndEnvironment(t *testing.T) {
 	w := newWorld(t)
 	w.write("config", "Match user a\n  Port 1\nInclude more\n")
 	w.write(".ssh/more", "IdentityFile /k/first\n")
-	for _, f := range []Flags{{}, {User: "a"}, {Port: 5}, {Options: []string{"User=a"}}, {Jump: "hop"}, {Jump: "none"}} {
+	for _, f := range []Flags{{}, {User: "a"}, {Port: 5}, {Options: []string{"User=a"}}, {ProxyJump: "hop"}, {ProxyJump: "none"}} {
 		if c := w.ask("box", f); cached(c) {
 			t.Errorf("the answer for %+v is the cached answer for other flags", f)
 		}
 	}
 
 	if c := w.ask("other", Flags{}); cached(c) || c.HostName != "other" {
-		t.Errorf("ask: got %v, want an uncached answer for the other host", c.Origin())
+		t.Errorf("ask: got %v, want an uncached answer for the other host", c.DescribeOrigin())
 	}
 
 	w.keep("box", Flags{})
@@ -188,7 +188,7 @@ func TestReasonsNotToCache(t *testing.T) {
 			w := newWorld(t)
 			w.write("config", c.config)
 			if what == "the networks" || strings.Contains(c.config, "/dev/zero") {
-				if v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.key != "" ||
+				if v := w.r.hashCacheInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.cacheKey != "" ||
 					!strings.Contains(v.whyNotCacheable, c.words) {
 					t.Errorf("%s, want %q", v.whyNotCacheable, c.words) // these cases do not run ssh, because not every ssh accepts their configuration
 				}
@@ -196,8 +196,8 @@ func TestReasonsNotToCache(t *testing.T) {
 			}
 
 			for range 2 {
-				if got := w.ask("box", Flags{}); cached(got) || !strings.Contains(got.Origin(), c.words) {
-					t.Errorf("%s, want %q", got.Origin(), c.words)
+				if got := w.ask("box", Flags{}); cached(got) || !strings.Contains(got.DescribeOrigin(), c.words) {
+					t.Errorf("%s, want %q", got.DescribeOrigin(), c.words)
 				}
 			}
 		})
@@ -216,13 +216,13 @@ func TestRecentlyChangedFileIsNotCached(t *testing.T) {
 
 	w.r.Cache.now = func() time.Time { return written.ModTime().Add(time.Second) }
 	for range 2 {
-		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "a moment ago") {
-			t.Errorf("ask: got %q, want an uncached answer because of the recent change", c.Origin())
+		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.DescribeOrigin(), "a moment ago") {
+			t.Errorf("ask: got %q, want an uncached answer because of the recent change", c.DescribeOrigin())
 		}
 	}
 }
 
-// The test changes the configuration file between two calls of readInputs. In the real code, ssh
+// The test changes the configuration file between two calls of hashCacheInputs. In the real code, ssh
 // runs at that time and reads the file.
 func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	w := newWorld(t)
@@ -230,16 +230,16 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	f := Flags{ConfigFile: filepath.Join(w.home, "config")}
 	ssh := mustSSH(t)
 	w.ask("box", f) // this caches ssh's defaults
-	read := func() *cacheInputs { return w.r.readInputs(ssh, "box", f) }
+	read := func() *cacheInputs { return w.r.hashCacheInputs(ssh, "box", f) }
 
 	before := read()
-	if before.key == "" {
+	if before.cacheKey == "" {
 		t.Fatalf("read: got %v, want non-empty before.key", before.whyNotCacheable)
 	}
 
-	a := &answer{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
+	a := &queryResult{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
 	good := debugTrace{filesRead: []string{f.ConfigFile}, unmatchedIncludes: []string{"~/.ssh/later"}, skippedExecs: 1}
-	if why := w.r.cacheAnswer(before, read(), &good, a, ""); why != "" {
+	if why := w.r.cacheIfSafe(before, read(), &good, a, ""); why != "" {
 		t.Fatalf(`keep: got %q, want ""`, why)
 	}
 
@@ -250,7 +250,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 
 	w.write("config", "User v\n")
 	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
-	if why := w.r.cacheAnswer(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
+	if why := w.r.cacheIfSafe(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
 		t.Errorf(`keep: got %q, want text containing "changed while ssh ran"`, why)
 	}
 
@@ -260,13 +260,13 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 		"ssh read a file that is gone":       func(t *debugTrace) { t.filesRead = append(t.filesRead, "/nonexistent") },
 		"ssh looked for another file":        func(t *debugTrace) { t.unmatchedIncludes = []string{"/etc/other/later"} },
 		"ssh looked in another directory":    func(t *debugTrace) { t.unmatchedIncludes = []string{"/etc/ssh/*"} },
-		"ssh ran a program":                  func(t *debugTrace) { t.ranExec = true },
+		"ssh ran a program":                  func(t *debugTrace) { t.ranMatchExec = true },
 		"ssh is silent about the Match exec": func(t *debugTrace) { t.skippedExecs = 0 },
 	} {
 		bad := good
 		change(&bad)
 		now := read()
-		if why := w.r.cacheAnswer(now, now, &bad, a, ""); why == "" {
+		if why := w.r.cacheIfSafe(now, now, &bad, a, ""); why == "" {
 			t.Errorf("%s: the answer was cached", what)
 		}
 	}
@@ -279,8 +279,8 @@ func TestPipeIsNotOpened(t *testing.T) {
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: pipe})
-	if v.key != "" || !strings.Contains(v.whyNotCacheable, "not a regular file") {
+	v := w.r.hashCacheInputs(mustSSH(t), "box", Flags{ConfigFile: pipe})
+	if v.cacheKey != "" || !strings.Contains(v.whyNotCacheable, "not a regular file") {
 		t.Errorf(`readInputs: got %q, want empty v.key and text containing "not a regular file"`, v.whyNotCacheable)
 	}
 }
@@ -306,8 +306,8 @@ func TestScriptNamedSSHIsNotCached(t *testing.T) {
 
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	for range 2 {
-		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "script") {
-			t.Errorf("ask: got %q, want an uncached answer because ssh is a script", c.Origin())
+		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.DescribeOrigin(), "script") {
+			t.Errorf("ask: got %q, want an uncached answer because ssh is a script", c.DescribeOrigin())
 		}
 	}
 }
@@ -432,8 +432,8 @@ func TestResolveWithoutWritableCache(t *testing.T) {
 	w.r.Cache = NewCache(filepath.Join(w.home, "is-not-there"))
 	w.r.Cache.now = func() time.Time { return time.Now().Add(time.Minute) }
 	for range 2 {
-		if c := w.ask("box", Flags{}); c.User != "u" || !strings.Contains(c.Origin(), "cannot write the cache") {
-			t.Errorf("ask: got User %q, %q; want user u and a note that the cache is not writable", c.User, c.Origin())
+		if c := w.ask("box", Flags{}); c.User != "u" || !strings.Contains(c.DescribeOrigin(), "cannot write the cache") {
+			t.Errorf("ask: got User %q, %q; want user u and a note that the cache is not writable", c.User, c.DescribeOrigin())
 		}
 	}
 }
@@ -446,7 +446,7 @@ func TestSSHEndsWithContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 
-	_, err := w.r.Inspect(ctx, "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
+	_, err := w.r.ResolveForDisplay(ctx, "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 	if err == nil {
 		t.Error("ssh has run to its end")
 	}
@@ -463,7 +463,7 @@ func TestSSHEndsWithContext(t *testing.T) {
 
 func TestUnvisDecodesFileNames(t *testing.T) {
 	for in, want := range map[string]string{`/a/b`: "/a/b", `/a\040b`: "/a b", `/\303\274`: "/ü", `/a\\b`: `/a\b`, `/a\`: `/a\`, `\777`: `\777`, `\12`: `\12`} {
-		if got := unvis(in); got != want {
+		if got := decodeVisEscapes(in); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}

@@ -135,9 +135,9 @@ func (c *configCase) flags(t *testing.T) (dest string, f Flags) {
 		case "-p":
 			f.Port, _ = strconv.Atoi(v)
 		case "-i":
-			f.Identities = append(f.Identities, v)
+			f.IdentityFiles = append(f.IdentityFiles, v)
 		case "-J":
-			f.Jump = v
+			f.ProxyJump = v
 		case "-o":
 			f.Options = append(f.Options, v)
 		default:
@@ -193,7 +193,7 @@ func (c *configCase) expandedBySSH(t *testing.T, keyword, value string) string {
 		return value // ssh cannot expand this value
 	}
 
-	return d.first(strings.ToLower(keyword))
+	return d.firstValue(strings.ToLower(keyword))
 }
 
 func TestCasesAgreeWithSSH(t *testing.T) {
@@ -218,7 +218,7 @@ func TestCasesAgreeWithSSH(t *testing.T) {
 			said, sshErr := c.askSSH(t)
 			r := Resolver{Getenv: os.Getenv, Cache: cache}
 			dest, flags := c.flags(t)
-			got, err := r.Inspect(t.Context(), dest, flags)
+			got, err := r.ResolveForDisplay(t.Context(), dest, flags)
 			if sshErr != nil || len(c.fail) > 0 {
 				if sshErr == nil || err == nil {
 					t.Fatalf("ssh returned the error %v and fleet the error %v; the case wants both to fail with %q", sshErr, err, c.fail)
@@ -242,7 +242,7 @@ func TestCasesAgreeWithSSH(t *testing.T) {
 
 func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 	t.Helper()
-	var want []Line
+	var want []OptionLine
 	for _, l := range said.lines {
 		switch l.Keyword {
 		case "identityfile", "certificatefile":
@@ -251,7 +251,7 @@ func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 			// ssh expands the tokens of ProxyCommand and RemoteCommand in the same way, with two
 			// exceptions: ProxyCommand does not support %u, and refuses a host name with a
 			// semicolon.
-			if !strings.Contains(l.Value, "%u") && !strings.ContainsAny(said.first("hostname"), ";") {
+			if !strings.Contains(l.Value, "%u") && !strings.ContainsAny(said.firstValue("hostname"), ";") {
 				l.Value = c.expandedBySSH(t, "RemoteCommand", l.Value)
 			}
 		case "identityagent":
@@ -267,7 +267,7 @@ func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 		t.Errorf("ssh -, here +:\n%s", d)
 	}
 
-	b, err := json.Marshal(got.Document())
+	b, err := json.Marshal(got.AsJSONObject())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -321,14 +321,14 @@ func (c *configCase) compareKept(t *testing.T, r Resolver, dest string, flags Fl
 	}
 
 	if kept := cached(again); kept != (c.kept == "yes") {
-		t.Errorf("the answer was cached: %v, want %s (%s)", kept, c.kept, again.Origin())
+		t.Errorf("the answer was cached: %v, want %s (%s)", kept, c.kept, again.DescribeOrigin())
 	}
 }
 
 // used returns the fields to compare. It leaves out LogLevel and UpdateHostKeys, which have no effect in fleet. A
 // result contains the configured LogLevel only if it was resolved for display.
-func used(c *Config) []Line {
-	return slices.DeleteFunc(c.ExpandedLines(), func(l Line) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
+func used(c *Config) []OptionLine {
+	return slices.DeleteFunc(c.ExpandedLines(), func(l OptionLine) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
 }
 
 // testCache returns a cache whose clock runs ahead, so that new configuration files count as old enough for ssh's

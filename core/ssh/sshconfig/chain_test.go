@@ -17,7 +17,7 @@ func chainOf(t *testing.T, config, dest string) (*Chain, error) {
 		t.Fatal(err)
 	}
 	r := Resolver{Getenv: func(k string) string { return map[string]string{"SSH_AUTH_SOCK": "/run/agent"}[k] }}
-	return r.Chain(t.Context(), dest, Flags{ConfigFile: file})
+	return r.ResolveChain(t.Context(), dest, Flags{ConfigFile: file})
 }
 
 func hops(c *Chain) string {

@@ -44,7 +44,7 @@ type Config struct {
 	// Options for the connection.
 	ProxyJump     string `json:"ProxyJump"`     // as the person wrote it; see Chain
 	ProxyCommand  string `json:"ProxyCommand"`  // a command line for the person's shell, with tokens expanded
-	ProxyFD       bool   `json:"ProxyFD"`       // the option ProxyUseFdpass
+	ProxyPassesFD bool   `json:"ProxyFD"`       // the option ProxyUseFdpass
 	AddressFamily string `json:"AddressFamily"` // any | inet | inet6
 	BindAddress   string `json:"BindAddress"`
 	BindInterface string `json:"BindInterface"`
@@ -62,22 +62,22 @@ type Config struct {
 	ServerAliveInterval time.Duration `json:"ServerAliveInterval"` // 0 if disabled or not configured
 	ServerAliveCountMax int           `json:"ServerAliveCountMax"`
 
-	dump         dump
-	defaults     dump
-	expander     *expander
-	expandsPaths bool // see defaults.expandsPaths
-	origin       string
-	warnings     []string
-	expandErr    error // any errors from expanding option values
+	dump            dump
+	defaultsDump    dump
+	expander        *expander
+	sshExpandsPaths bool // see defaults.sshExpandsPaths
+	originText      string
+	warnings        []string
+	expandErr       error // any errors from expanding option values
 }
 
-// configOf converts the answer of ssh -G to a Config.
-func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Config, error) {
+// configFromResult converts the answer of ssh -G to a Config.
+func configFromResult(alias string, a *queryResult, lookup func(string) (string, bool)) (*Config, error) {
 	v, plain := a.dump, a.defaults.dump
-	c := &Config{Alias: alias, dump: v, defaults: plain, origin: a.origin, warnings: a.warnings}
-	c.HostName, c.User = v.first("hostname"), v.first("user")
+	c := &Config{Alias: alias, dump: v, defaultsDump: plain, originText: a.originText, warnings: a.warnings}
+	c.HostName, c.User = v.firstValue("hostname"), v.firstValue("user")
 
-	c.Port, _ = strconv.Atoi(v.first("port"))
+	c.Port, _ = strconv.Atoi(v.firstValue("port"))
 	if c.HostName == "" || c.User == "" || c.Port < 1 || c.Port > 65535 {
 		return nil, fmt.Errorf("cannot resolve %s: the output of ssh -G is missing the host, user or port", alias)
 	}
@@ -85,21 +85,21 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 	c.HostKeyAlias = v.valueUnlessNone("hostkeyalias")
 	c.ProxyJump = v.valueUnlessNone("proxyjump")
 	name, home := currentAccount()
-	if u := plain.first("user"); u != "" {
+	if u := plain.firstValue("user"); u != "" {
 		name = u
 	}
 
-	if h := homeFromKnownHosts(plain.first("userknownhostsfile")); h != "" {
+	if h := homeFromKnownHosts(plain.firstValue("userknownhostsfile")); h != "" {
 		home = h
 	}
 
-	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, keyAlias: c.HostKeyAlias, port: c.Port,
-		jump: lastJumpHost(c.ProxyJump), localUser: name, home: home, localHost: localHost(), lookupEnv: lookup,
-		hasJumpToken: a.defaults.hasJumpToken}
-	c.expander, c.expandsPaths = x, a.defaults.expandsPaths
+	x := &expander{alias: c.Alias, hostName: c.HostName, remoteUser: c.User, hostKeyAlias: c.HostKeyAlias, port: c.Port,
+		lastJumpHost: lastJumpHost(c.ProxyJump), localUser: name, home: home, localHost: localHost(), lookupEnv: lookup,
+		supportsJumpToken: a.defaults.supportsJumpToken}
+	c.expander, c.sshExpandsPaths = x, a.defaults.sshExpandsPaths
 	var problems []error
 	expanded := func(keyword, value string) string {
-		s, err := x.expandOption(keyword, value, a.defaults.expandsPaths)
+		s, err := x.expandOption(keyword, value, a.defaults.sshExpandsPaths)
 		problems = append(problems, err)
 		return s
 	}
@@ -110,23 +110,23 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 	if p := v.valueUnlessNone("proxycommand"); p != "" {
 		c.ProxyCommand = expanded("proxycommand", p)
 	}
-	c.ProxyFD, c.TCPKeepAlive = v.isEnabled("proxyusefdpass"), !v.has("tcpkeepalive") || v.isEnabled("tcpkeepalive")
-	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.first("addressfamily")), v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
-	c.KexAlgorithms = withMLKEM(c.configuredAlgorithms("kexalgorithms"), plain.first("kexalgorithms"))
+	c.ProxyPassesFD, c.TCPKeepAlive = v.isEnabled("proxyusefdpass"), !v.has("tcpkeepalive") || v.isEnabled("tcpkeepalive")
+	c.AddressFamily, c.BindAddress, c.BindInterface = strings.ToLower(v.firstValue("addressfamily")), v.valueUnlessNone("bindaddress"), v.valueUnlessNone("bindinterface")
+	c.KexAlgorithms = withMLKEM(c.configuredAlgorithms("kexalgorithms"), plain.firstValue("kexalgorithms"))
 	c.Ciphers = c.configuredAlgorithms("ciphers")
 	c.MACs = c.configuredAlgorithms("macs")
-	limit, _, _ := strings.Cut(v.first("rekeylimit"), " ")
+	limit, _, _ := strings.Cut(v.firstValue("rekeylimit"), " ")
 	c.RekeyLimit, _ = strconv.ParseUint(limit, 10, 64)
-	c.ConnectTimeout = v.seconds("connecttimeout")
-	c.ServerAliveInterval = v.seconds("serveraliveinterval")
-	c.ServerAliveCountMax, _ = strconv.Atoi(v.first("serveralivecountmax"))
+	c.ConnectTimeout = v.durationValue("connecttimeout")
+	c.ServerAliveInterval = v.durationValue("serveraliveinterval")
+	c.ServerAliveCountMax, _ = strconv.Atoi(v.firstValue("serveralivecountmax"))
 	c.expandErr = errors.Join(problems...)
 	return c, nil
 }
 
 func (c *Config) loadIdentityOptions(expanded func(keyword, value string) string) {
 	v := c.dump
-	c.IdentityFileSet = !slices.Equal(v.values("identityfile"), c.defaults.values("identityfile"))
+	c.IdentityFileSet = !slices.Equal(v.values("identityfile"), c.defaultsDump.values("identityfile"))
 	for _, p := range v.values("identityfile") {
 		if !isNone(p) {
 			c.IdentityFiles = append(c.IdentityFiles, expanded("identityfile", p))
@@ -140,7 +140,7 @@ func (c *Config) loadIdentityOptions(expanded func(keyword, value string) string
 	}
 
 	c.IdentitiesOnly = v.isEnabled("identitiesonly")
-	agent := v.first("identityagent")
+	agent := v.firstValue("identityagent")
 	c.IdentityAgentSet = agent != ""
 	if c.IdentityAgent = expanded("identityagent", agent); isNone(c.IdentityAgent) {
 		c.IdentityAgent = ""
@@ -150,20 +150,20 @@ func (c *Config) loadIdentityOptions(expanded func(keyword, value string) string
 		c.PreferredAuthentications = strings.Split(p, ",")
 	}
 
-	auth := strings.ToLower(v.first("pubkeyauthentication"))
+	auth := strings.ToLower(v.firstValue("pubkeyauthentication"))
 	c.NoPubkeyAuthentication = auth == "no" || auth == "false"
 	c.PubkeyAcceptedAlgorithms = c.configuredAlgorithms("pubkeyacceptedalgorithms")
 	if c.PubkeyAcceptedAlgorithms == nil {
 		c.PubkeyAcceptedAlgorithms = c.configuredAlgorithms("pubkeyacceptedkeytypes") // the name before OpenSSH 8.5
 	}
-	c.RequiredRSASize, _ = strconv.Atoi(v.first("requiredrsasize"))
+	c.RequiredRSASize, _ = strconv.Atoi(v.firstValue("requiredrsasize"))
 }
 
 func (c *Config) loadHostKeyOptions(expanded func(keyword, value string) string) {
 	c.HostKeyAlgorithms, c.CASignatureAlgorithms = c.configuredAlgorithms("hostkeyalgorithms"), c.configuredAlgorithms("casignaturealgorithms")
 	for keyword, list := range map[string]*[]string{"userknownhostsfile": &c.UserKnownHostsFiles, "globalknownhostsfile": &c.GlobalKnownHostsFiles,
 		"revokedhostkeys": &c.RevokedHostKeys} {
-		for _, p := range splitFiles(c.dump.first(keyword)) {
+		for _, p := range splitFileList(c.dump.firstValue(keyword)) {
 			if p != "" && !isNone(p) {
 				*list = append(*list, expanded(keyword, p))
 			}
@@ -173,22 +173,22 @@ func (c *Config) loadHostKeyOptions(expanded func(keyword, value string) string)
 
 // configuredAlgorithms returns a list of algorithms, or nil if the person configured none.
 func (c *Config) configuredAlgorithms(keyword string) []string {
-	s := c.dump.first(keyword)
-	if s == "" || s == c.defaults.first(keyword) {
+	s := c.dump.firstValue(keyword)
+	if s == "" || s == c.defaultsDump.firstValue(keyword) {
 		return nil
 	}
 	return strings.Split(s, ",")
 }
 
-// maxSeconds caps configured durations, in seconds, so that they cannot overflow a time.Duration.
-const maxSeconds = 7 * 24 * 60 * 60
+// maxDurationSeconds caps configured durations, in seconds, so that they cannot overflow a time.Duration.
+const maxDurationSeconds = 7 * 24 * 60 * 60
 
-func (d dump) seconds(keyword string) time.Duration {
-	n, err := strconv.Atoi(d.first(keyword))
+func (d dump) durationValue(keyword string) time.Duration {
+	n, err := strconv.Atoi(d.firstValue(keyword))
 	if err != nil || n < 0 {
 		return 0
 	}
-	return time.Duration(min(n, maxSeconds)) * time.Second
+	return time.Duration(min(n, maxDurationSeconds)) * time.Second
 }
 
 // expandOption expands an option value that ssh -G printed. If "expands" is true (OpenSSH 8.4 and later), ssh has
@@ -223,9 +223,9 @@ func (c *Config) KnownHostsFiles() []string {
 	return slices.Concat(c.UserKnownHostsFiles, c.GlobalKnownHostsFiles)
 }
 
-// HostKeyName returns the name used to look up the host key. This is HostKeyAlias if set. Otherwise it is the
+// KnownHostsName returns the name used to look up the host key. This is HostKeyAlias if set. Otherwise it is the
 // host name, or "[host]:port" for a port other than 22.
-func (c *Config) HostKeyName() string {
+func (c *Config) KnownHostsName() string {
 	if c.HostKeyAlias != "" {
 		return c.HostKeyAlias
 	}
@@ -238,22 +238,22 @@ func (c *Config) HostKeyName() string {
 // String returns the destination as user@host:port.
 func (c *Config) String() string { return c.User + "@" + hostPort(c.HostName, c.Port) }
 
-// Origin returns a text for -v that says whether the configuration came from `ssh -G` or from the cache. If the
+// DescribeOrigin returns a text for -v that says whether the configuration came from `ssh -G` or from the cache. If the
 // configuration could not be cached, the text says why.
-func (c *Config) Origin() string { return c.origin }
+func (c *Config) DescribeOrigin() string { return c.originText }
 
 // Warnings returns the warnings that ssh printed.
 func (c *Config) Warnings() []string { return c.warnings }
 
-// DefaultKeyNames returns the files in ~/.ssh that ssh tries if no IdentityFile is set.
-func DefaultKeyNames() []string {
+// DefaultKeyFileNames returns the files in ~/.ssh that ssh tries if no IdentityFile is set.
+func DefaultKeyFileNames() []string {
 	return []string{"id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk"}
 }
 
 // resolveWithoutSSH resolves a plain destination without an ssh program. It cannot resolve
 // aliases.
 func (r Resolver) resolveWithoutSSH(d Destination, f Flags, why error) (*Config, error) {
-	if f.ConfigFile != "" || f.Jump != "" || len(f.Options) > 0 {
+	if f.ConfigFile != "" || f.ProxyJump != "" || len(f.Options) > 0 {
 		return nil, noSSHError("cannot read an ssh configuration", why)
 	}
 
@@ -263,7 +263,7 @@ func (r Resolver) resolveWithoutSSH(d Destination, f Flags, why error) (*Config,
 	}
 
 	if d.User == "" {
-		if !isAddress(d.Host) {
+		if !isIPAddress(d.Host) {
 			return nil, noSSHError("cannot resolve the alias "+d.Host, why)
 		}
 		if d.User = name; name == "" {
@@ -276,15 +276,15 @@ func (r Resolver) resolveWithoutSSH(d Destination, f Flags, why error) (*Config,
 	}
 
 	c := &Config{Alias: d.Host, HostName: d.Host, User: d.User, Port: 22, AddressFamily: "any", TCPKeepAlive: true,
-		IdentityFileSet: len(f.Identities) > 0, IdentityAgent: r.Getenv("SSH_AUTH_SOCK"), ServerAliveCountMax: 3,
-		GlobalKnownHostsFiles: []string{"/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"}, origin: why.Error() + ", so no configuration was read"}
+		IdentityFileSet: len(f.IdentityFiles) > 0, IdentityAgent: r.Getenv("SSH_AUTH_SOCK"), ServerAliveCountMax: 3,
+		GlobalKnownHostsFiles: []string{"/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"}, originText: why.Error() + ", so no configuration was read"}
 	if d.Port != 0 {
 		c.Port = d.Port
 	}
 
-	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, port: c.Port, localUser: name, home: home,
+	x := &expander{alias: c.Alias, hostName: c.HostName, remoteUser: c.User, port: c.Port, localUser: name, home: home,
 		localHost: localHost(), lookupEnv: r.lookupEnv}
-	for _, p := range f.Identities {
+	for _, p := range f.IdentityFiles {
 		p, err := x.expandPath(p)
 		if err != nil {
 			return nil, err
@@ -295,7 +295,7 @@ func (r Resolver) resolveWithoutSSH(d Destination, f Flags, why error) (*Config,
 	if filepath.IsAbs(home) {
 		dir := filepath.Join(home, ".ssh")
 		if !c.IdentityFileSet {
-			for _, n := range DefaultKeyNames() {
+			for _, n := range DefaultKeyFileNames() {
 				c.IdentityFiles = append(c.IdentityFiles, filepath.Join(dir, n))
 			}
 		}

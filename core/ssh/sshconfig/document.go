@@ -10,27 +10,27 @@ import (
 
 // ExpandedLines returns the output lines of `ssh -G` in their original order, with tokens, variables and ~ expanded.
 // A value that cannot be expanded stays unchanged.
-func (c *Config) ExpandedLines() []Line {
-	out := make([]Line, 0, len(c.dump.lines))
+func (c *Config) ExpandedLines() []OptionLine {
+	out := make([]OptionLine, 0, len(c.dump.lines))
 	for _, l := range c.dump.lines {
-		out = append(out, Line{l.Keyword, strings.Join(c.expandedValues(l), " ")})
+		out = append(out, OptionLine{l.Keyword, strings.Join(c.expandedValues(l), " ")})
 	}
 	return out
 }
 
 // expandedValues returns the values in one line of `ssh -G`. Most lines have one value, but a list of files
 // has several.
-func (c *Config) expandedValues(l Line) []string {
+func (c *Config) expandedValues(l OptionLine) []string {
 	values := []string{l.Value}
 	if fileListKeywords[l.Keyword] {
-		values = splitFiles(l.Value)
+		values = splitFileList(l.Value)
 	}
 	if c.expander == nil {
 		return values
 	}
 
 	for i, v := range values {
-		if x, err := c.expander.expandOption(l.Keyword, v, c.expandsPaths); err == nil {
+		if x, err := c.expander.expandOption(l.Keyword, v, c.sshExpandsPaths); err == nil {
 			values[i] = x
 		}
 	}
@@ -45,9 +45,9 @@ var fileListKeywords = map[string]bool{"userknownhostsfile": true, "globalknownh
 var repeatableKeywords = map[string]bool{"identityfile": true, "certificatefile": true, "sendenv": true, "setenv": true,
 	"localforward": true, "remoteforward": true, "dynamicforward": true}
 
-// Document returns the configuration as a JSON object with the keywords of `ssh -G`. Each value is
+// AsJSONObject returns the configuration as a JSON object with the keywords of `ssh -G`. Each value is
 // a string, or a list of strings if the keyword can have several values.
-func (c *Config) Document() map[string]any {
+func (c *Config) AsJSONObject() map[string]any {
 	doc := map[string]any{"schema": wire.SchemaSSHConfig}
 	for _, l := range c.dump.lines {
 		values := c.expandedValues(l)
@@ -87,14 +87,14 @@ var supportedKeywords = map[string]bool{
 }
 
 // IgnoredOptions returns the options that the person configured but fleet ignores, in ssh's order.
-func (c *Config) IgnoredOptions() []Line {
-	var out []Line
+func (c *Config) IgnoredOptions() []OptionLine {
+	var out []OptionLine
 	for _, l := range c.dump.lines {
 		if _, seconds, _ := strings.Cut(l.Value, " "); l.Keyword == "rekeylimit" && seconds != "" && seconds != "0" {
 			l.Value = "default " + seconds // fleet honours RekeyLimit's data limit, but not its time limit
 			out = append(out, l)
 		}
-		if supportedKeywords[l.Keyword] || slices.Contains(c.defaults.values(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaults.has(l.Keyword)) {
+		if supportedKeywords[l.Keyword] || slices.Contains(c.defaultsDump.values(l.Keyword), l.Value) || (isNone(l.Value) && !c.defaultsDump.has(l.Keyword)) {
 			continue
 		}
 		out = append(out, l)
@@ -103,15 +103,15 @@ func (c *Config) IgnoredOptions() []Line {
 	return out
 }
 
-// Explain returns lines for -v. They say where the configuration came from, and which of
+// VerboseLines returns lines for -v. They say where the configuration came from, and which of
 // its options fleet ignores.
-func (c *Config) Explain() []string {
+func (c *Config) VerboseLines() []string {
 	var out []string
 	for _, w := range c.Warnings() {
 		out = append(out, "ssh: "+w)
 	}
 
-	out = append(out, fmt.Sprintf("%s is %s (%s)", c.Alias, c, c.Origin()))
+	out = append(out, fmt.Sprintf("%s is %s (%s)", c.Alias, c, c.DescribeOrigin()))
 	if t := c.Transport; t != nil {
 		out = append(out, fmt.Sprintf("%s uses the transport %s", c.Alias, strings.Join(append([]string{t.Name}, t.OptionPairs()...), " ")))
 	}

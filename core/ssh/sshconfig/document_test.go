@@ -23,7 +23,7 @@ func recorded(t *testing.T) *Config {
 		t.Fatal("the recorded output has no part with the defaults")
 	}
 
-	c, err := configOf("box", &answer{dump: parseDump(said), defaults: parseDefaults(plain), origin: "recorded"}, func(k string) (string, bool) {
+	c, err := configFromResult("box", &queryResult{dump: parseDump(said), defaults: parseDefaults(plain), originText: "recorded"}, func(k string) (string, bool) {
 		v, set := map[string]string{"SSH_AUTH_SOCK": "/run/user/1000/agent", "KEYS": "/media/keys"}[k]
 		return v, set
 	})
@@ -40,7 +40,7 @@ func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	if err := enc.Encode(c.Document()); err != nil {
+	if err := enc.Encode(c.AsJSONObject()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -62,13 +62,13 @@ func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 func TestDocumentTypesAreStable(t *testing.T) {
 	one := &Config{dump: parseDump("identityfile /a\nsendenv A\nuser u\nuserknownhostsfile /a\nnewkeyword x\n")}
 	two := &Config{dump: parseDump("identityfile /a\nidentityfile /b\nsendenv A\nsendenv B\nuser u\nuserknownhostsfile /a /b\nnewkeyword x\nnewkeyword y\n")}
-	for k, v := range one.Document() {
+	for k, v := range one.AsJSONObject() {
 		_, list := v.([]string)
-		if _, lists := two.Document()[k].([]string); list != lists {
+		if _, lists := two.AsJSONObject()[k].([]string); list != lists {
 			t.Errorf("%s: one value is a list: %v, two values are a list: %v; want the same", k, list, lists)
 		}
 	}
-	if got := two.Document()["newkeyword"]; got != "x\ny" {
+	if got := two.AsJSONObject()["newkeyword"]; got != "x\ny" {
 		t.Errorf("the values of an unknown keyword are not joined: %q", got)
 	}
 }
@@ -95,7 +95,7 @@ func TestConfigFieldsHaveValuesOfSSH(t *testing.T) {
 		"KnownHosts":               len(c.KnownHostsFiles()) == 3,
 		"ProxyCommand":             c.ProxyCommand == "relay h.example 2001 100%",
 		"ProxyJump":                c.ProxyJump == "",
-		"ProxyFD":                  c.ProxyFD,
+		"ProxyFD":                  c.ProxyPassesFD,
 		"AddressFamily":            c.AddressFamily == "inet6",
 		"BindAddress":              c.BindAddress == "2001:db8::2",
 		"BindInterface":            c.BindInterface == "eth7",

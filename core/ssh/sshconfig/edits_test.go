@@ -106,7 +106,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 			}
 
 			if d := cmp.Diff(used(want), used(&Config{dump: got.dump})); d != "" {
-				t.Fatalf("%s (ssh -, fleet +):\n%s\nafter:\n%s", got.Origin(), d, strings.Join(history, "\n"))
+				t.Fatalf("%s (ssh -, fleet +):\n%s\nafter:\n%s", got.DescribeOrigin(), d, strings.Join(history, "\n"))
 			}
 			if cached(got) {
 				fromCache++

@@ -9,12 +9,12 @@ import (
 
 // Flags are the ssh options accepted by every command that takes a HOST argument.
 type Flags struct {
-	ConfigFile string   // -F; as in ssh, "none" reads no file
-	Identities []string // -i
-	Jump       string   // -J
-	Port       int      // -p
-	User       string   // -l; overrides a user in the destination
-	Options    []string // -o
+	ConfigFile    string   // -F; as in ssh, "none" reads no file
+	IdentityFiles []string // -i
+	ProxyJump     string   // -J
+	Port          int      // -p
+	User          string   // -l; overrides a user in the destination
+	Options       []string // -o
 
 	// These flags are fleet's own, and ssh never gets them.
 	Transport        string   // --transport
@@ -28,12 +28,12 @@ func (f Flags) Args() []string {
 		a = append(a, "-F", f.ConfigFile)
 	}
 
-	for _, i := range f.Identities {
+	for _, i := range f.IdentityFiles {
 		a = append(a, "-i", i)
 	}
 
-	if f.Jump != "" {
-		a = append(a, "-J", f.Jump)
+	if f.ProxyJump != "" {
+		a = append(a, "-J", f.ProxyJump)
 	}
 	if f.Port != 0 {
 		a = append(a, "-p", strconv.Itoa(f.Port))
@@ -70,9 +70,9 @@ func ParseFlags(args []string) (Flags, error) {
 		case "-F":
 			f.ConfigFile = v
 		case "-i":
-			f.Identities = append(f.Identities, v)
+			f.IdentityFiles = append(f.IdentityFiles, v)
 		case "-J":
-			f.Jump = v
+			f.ProxyJump = v
 		case "-p":
 			n, err := strconv.Atoi(v)
 			if err != nil || n < 1 || n > 65535 {
@@ -109,13 +109,13 @@ func (f Flags) WithAbsolutePaths() Flags {
 	}
 
 	f.ConfigFile = absolute(f.ConfigFile)
-	ids := make([]string, len(f.Identities))
-	for i, id := range f.Identities {
+	ids := make([]string, len(f.IdentityFiles))
+	for i, id := range f.IdentityFiles {
 		ids[i] = absolute(id)
 	}
 
 	if len(ids) > 0 {
-		f.Identities = ids
+		f.IdentityFiles = ids
 	}
 
 	return f

@@ -15,39 +15,39 @@ const (
 	wildcards  = "*?["
 )
 
-var unquote = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
+var quoteStripper = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
 
-// addLine scans one configuration line for references to files and variables, and adds them to the cache key. It
+// hashLineDependencies scans one configuration line for references to files and variables, and adds them to the cache key. It
 // strips quotes and backslashes before looking for keywords and variables. This may disable caching for a
 // harmless line, but it never misses an Include, a program or a variable.
-func (v *cacheInputs) addLine(line string, in lineSource, f *configFile) error {
-	bare := strings.TrimLeft(unquote.Replace(line), whitespace+"=")
+func (v *cacheInputs) hashLineDependencies(line string, in lineSource, f *configFile) error {
+	bare := strings.TrimLeft(quoteStripper.Replace(line), whitespace+"=")
 	if bare == "" || bare[0] == '#' {
 		return nil
 	}
 
-	v.addVariables(bare)
+	v.hashReferencedEnvVars(bare)
 	lower := strings.ToLower(bare)
 	switch {
 	case strings.HasPrefix(lower, "identityfile"), strings.HasPrefix(lower, "certificatefile"):
 		return nil // ssh -G prints these names unexpanded, so home directories do not affect the answer
-	case namesOtherHome(bare):
-		return errNotCached("the configuration refers to the home directory of another account")
+	case refersToOtherUserHome(bare):
+		return notCacheableError("the configuration refers to the home directory of another account")
 	case strings.HasPrefix(lower, "match"):
 		words, ok := splitArguments(line, "match")
-		if !ok || in.depth < 0 {
-			return errNotCached("the configuration has a Match that fleet cannot read reliably")
+		if !ok || in.includeDepth < 0 {
+			return notCacheableError("the configuration has a Match that fleet cannot read reliably")
 		}
 		n, err := countExecCriteria(words)
-		f.execCount += n
+		f.matchExecCount += n
 		return err
 	case strings.HasPrefix(lower, "include"):
 		words, ok := splitArguments(line, "include")
-		if !ok || in.depth < 0 {
-			return errNotCached("the configuration has an Include that fleet cannot read reliably")
+		if !ok || in.includeDepth < 0 {
+			return notCacheableError("the configuration has an Include that fleet cannot read reliably")
 		}
 		for _, name := range words {
-			if err := v.addInclude(name, in); err != nil {
+			if err := v.hashIncludedFiles(name, in); err != nil {
 				return err
 			}
 		}
@@ -58,8 +58,8 @@ func (v *cacheInputs) addLine(line string, in lineSource, f *configFile) error {
 	return nil
 }
 
-// addVariables finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
-func (v *cacheInputs) addVariables(text string) {
+// hashReferencedEnvVars finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
+func (v *cacheInputs) hashReferencedEnvVars(text string) {
 	for {
 		_, rest, found := strings.Cut(text, "$")
 		if !found {
@@ -68,18 +68,18 @@ func (v *cacheInputs) addVariables(text string) {
 		text = rest
 		name, _, braces := strings.Cut(strings.TrimPrefix(rest, "{"), "}")
 		if !braces || rest[0] != '{' {
-			name = rest[:len(rest)-len(strings.TrimLeftFunc(rest, isVariableRune))]
+			name = rest[:len(rest)-len(strings.TrimLeftFunc(rest, isEnvNameRune))]
 		}
 		value, set := lookupVariable(v.environ, name)
 		v.addToDigest("variable", name, value, strconv.FormatBool(set))
 	}
 }
 
-// namesOtherHome reports whether a word in the line starts with ~NAME. Another account's home directory can
+// refersToOtherUserHome reports whether a word in the line starts with ~NAME. Another account's home directory can
 // change even if all local files stay the same.
-func namesOtherHome(line string) bool {
+func refersToOtherUserHome(line string) bool {
 	for i := 0; i+1 < len(line); i++ {
-		if line[i] == '~' && isVariableRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(whitespace+"=,", line[i-1]) >= 0) {
+		if line[i] == '~' && isEnvNameRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(whitespace+"=,", line[i-1]) >= 0) {
 			return true
 		}
 	}
@@ -137,9 +137,9 @@ func countExecCriteria(criteria []string) (programs int, err error) {
 			programs++
 		case "host", "originalhost", "user", "localuser", "tagged", "version", "sessiontype", "command":
 		case "localnetwork":
-			return 0, errNotCached("Match localnetwork depends on the network")
+			return 0, notCacheableError("Match localnetwork depends on the network")
 		default:
-			return 0, errNotCached("the configuration has an unknown Match criterion")
+			return 0, notCacheableError("the configuration has an unknown Match criterion")
 		}
 
 		if !hasValue {
@@ -150,22 +150,22 @@ func countExecCriteria(criteria []string) (programs int, err error) {
 	return programs, nil
 }
 
-// addInclude finds the files that match one Include argument and adds them to the cache key.
-func (v *cacheInputs) addInclude(name string, in lineSource) error {
+// hashIncludedFiles finds the files that match one Include argument and adds them to the cache key.
+func (v *cacheInputs) hashIncludedFiles(name string, in lineSource) error {
 	if name == "" || strings.Contains(name, `\`) {
-		return errNotCached("the configuration has an Include that fleet cannot read reliably")
+		return notCacheableError("the configuration has an Include that fleet cannot read reliably")
 	}
 
 	names := []string{name}
-	in.depth++
+	in.includeDepth++
 	if strings.ContainsAny(name, "%$") {
 		// OpenSSH 9.9 and later expand tokens and variables in an Include path, but older versions use the path
-		// literally, so add both forms. If fleet expands a token differently from ssh, compareTrace sees that ssh
+		// literally, so add both forms. If fleet expands a token differently from ssh, describeTraceMismatch sees that ssh
 		// read an unexpected file, and the result is not cached.
 		if strings.Contains(name, "%") && strings.ContainsAny(name, wildcards) {
-			return errNotCached("the configuration has an Include path with both tokens and wildcards")
+			return notCacheableError("the configuration has an Include path with both tokens and wildcards")
 		}
-		in.optional = true
+		in.sshMaySkip = true
 		if expanded, err := v.expander.expand(name, tokensCommon, true); err == nil {
 			names = append(names, expanded)
 		}
@@ -177,13 +177,13 @@ func (v *cacheInputs) addInclude(name string, in lineSource) error {
 			return err
 		}
 
-		files, err := v.glob(pattern)
+		files, err := v.globAndHashDirs(pattern)
 		if err != nil {
 			return err
 		}
 
 		for _, path := range files {
-			if err := v.addFile(path, in); err != nil {
+			if err := v.hashFileAndIncludes(path, in); err != nil {
 				return err
 			}
 		}
@@ -201,19 +201,19 @@ func (v *cacheInputs) includePath(name string, user bool) (string, error) {
 	case !user && !strings.HasPrefix(name, "~"):
 		return v.systemConfigDir + "/" + name, nil
 	case !user || !filepath.IsAbs(home):
-		return "", errNotCached("the configuration includes a file from a home directory whose path fleet does not know")
+		return "", notCacheableError("the configuration includes a file from a home directory whose path fleet does not know")
 	case name == "~" || strings.HasPrefix(name, "~/"):
 		return home + name[1:], nil
 	case strings.HasPrefix(name, "~"):
-		return "", errNotCached("the configuration includes a file from another account's home directory")
+		return "", notCacheableError("the configuration includes a file from another account's home directory")
 	}
 
 	return home + "/.ssh/" + name, nil
 }
 
-// glob returns the files that match a pattern. Because ssh may match names differently, it also adds the
+// globAndHashDirs returns the files that match a pattern. Because ssh may match names differently, it also adds the
 // full listing of each searched directory to the digest, so that any new file invalidates the cache.
-func (v *cacheInputs) glob(pattern string) ([]string, error) {
+func (v *cacheInputs) globAndHashDirs(pattern string) ([]string, error) {
 	found := []string{""}
 	for _, part := range strings.SplitAfter(pattern, "/") {
 		name, slash := strings.CutSuffix(part, "/")
@@ -226,7 +226,7 @@ func (v *cacheInputs) glob(pattern string) ([]string, error) {
 
 		var next []string
 		for _, dir := range found {
-			names, err := v.listDir(dir)
+			names, err := v.listAndHashDir(dir)
 			if err != nil {
 				return nil, err
 			}
@@ -238,7 +238,7 @@ func (v *cacheInputs) glob(pattern string) ([]string, error) {
 
 				fits, err := filepath.Match(strings.ReplaceAll(name, "[!", "[^"), n)
 				if err != nil {
-					return nil, errNotCached("the configuration has an Include with an invalid wildcard")
+					return nil, notCacheableError("the configuration has an Include with an invalid wildcard")
 				}
 				if fits && slash {
 					n += "/"
@@ -250,16 +250,16 @@ func (v *cacheInputs) glob(pattern string) ([]string, error) {
 		}
 
 		if found = next; len(found) > maxFiles {
-			return nil, errNotCached("there are too many configuration files")
+			return nil, notCacheableError("there are too many configuration files")
 		}
 	}
 
 	return found, nil
 }
 
-// listDir returns all names in a directory, and adds them to the digest.
-func (v *cacheInputs) listDir(dir string) ([]string, error) {
-	if err := v.addStamp(dir); err != nil {
+// listAndHashDir returns all names in a directory, and adds them to the digest.
+func (v *cacheInputs) listAndHashDir(dir string) ([]string, error) {
+	if err := v.recordFileStamp(dir); err != nil {
 		return nil, err
 	}
 
@@ -274,10 +274,10 @@ func (v *cacheInputs) listDir(dir string) ([]string, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, errNotCached("cannot read " + dir)
+		return nil, notCacheableError("cannot read " + dir)
 	}
 	if len(entries) > maxFiles {
-		return nil, errNotCached(dir + " has too many files")
+		return nil, notCacheableError(dir + " has too many files")
 	}
 
 	names := make([]string, len(entries))
@@ -290,10 +290,10 @@ func (v *cacheInputs) listDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-// compareTrace compares the files that ssh reports having read with the files that fleet found. It describes
+// describeTraceMismatch compares the files that ssh reports having read with the files that fleet found. It describes
 // the first difference, or returns "" if there is none.
-func (v *cacheInputs) compareTrace(t *debugTrace) string {
-	if t.ranExec {
+func (v *cacheInputs) describeTraceMismatch(t *debugTrace) string {
+	if t.ranMatchExec {
 		return "Match exec runs a program"
 	}
 
@@ -315,7 +315,7 @@ func (v *cacheInputs) compareTrace(t *debugTrace) string {
 		}
 
 		f.readBySSH = true
-		programs += f.execCount
+		programs += f.matchExecCount
 	}
 
 	if t.skippedExecs != programs {
@@ -323,13 +323,13 @@ func (v *cacheInputs) compareTrace(t *debugTrace) string {
 	}
 
 	for _, f := range v.files {
-		if !f.readBySSH && !f.optional {
+		if !f.readBySSH && !f.sshMaySkip {
 			return "ssh did not read all configuration files"
 		}
 	}
 
 	for _, pattern := range t.unmatchedIncludes {
-		if !v.coversPattern(pattern) {
+		if !v.tracksIncludePattern(pattern) {
 			return "ssh looks for a configuration file that fleet does not track: " + pattern
 		}
 	}
@@ -337,8 +337,8 @@ func (v *cacheInputs) compareTrace(t *debugTrace) string {
 	return ""
 }
 
-// coversPattern reports whether the digest would change if somebody created a file that matches the Include pattern.
-func (v *cacheInputs) coversPattern(pattern string) bool {
+// tracksIncludePattern reports whether the digest would change if somebody created a file that matches the Include pattern.
+func (v *cacheInputs) tracksIncludePattern(pattern string) bool {
 	pattern, err := v.includePath(pattern, true)
 	if err != nil {
 		return false
@@ -347,8 +347,8 @@ func (v *cacheInputs) coversPattern(pattern string) bool {
 		return v.stamps[pattern].missing
 	}
 
-	again := newInputs(v.environ)
-	if _, err := again.glob(pattern); err != nil {
+	again := newCacheInputs(v.environ)
+	if _, err := again.globAndHashDirs(pattern); err != nil {
 		return false
 	}
 
@@ -362,7 +362,7 @@ func (v *cacheInputs) coversPattern(pattern string) bool {
 }
 
 // unchangedSince reports whether the metadata of every file is the same as in "before", an earlier result of
-// readInputs.
+// hashCacheInputs.
 func (v *cacheInputs) unchangedSince(before *cacheInputs) bool {
 	if len(v.stamps) != len(before.stamps) {
 		return false

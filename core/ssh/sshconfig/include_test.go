@@ -60,10 +60,10 @@ func FuzzLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		s = strings.NewReplacer("\n", " ", "\x00", " ").Replace(s)
 		read := func(line string) (string, int, error) {
-			v, in := newInputs([]string{"HOME=/nonexistent", "X=1"}), &configFile{}
+			v, in := newCacheInputs([]string{"HOME=/nonexistent", "X=1"}), &configFile{}
 			v.systemConfigDir, v.expander = "/nonexistent", &expander{lookupEnv: func(string) (string, bool) { return "", false }}
-			err := v.addLine(line, lineSource{isUserConfig: true}, in)
-			return v.digest(), in.execCount, err
+			err := v.hashLineDependencies(line, lineSource{isUserConfig: true}, in)
+			return v.digest(), in.matchExecCount, err
 		}
 
 		empty, _, _ := read("")

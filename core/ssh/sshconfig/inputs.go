@@ -26,24 +26,24 @@ const (
 	// maxFileSize is the maximum file size in bytes.
 	maxFiles    = 512
 	maxFileSize = 1 << 20
-	// minStableAge is the minimum time since the last change to any input file before ssh's output may be cached.
+	// minFileAgeToCache is the minimum time since the last change to any input file before ssh's output may be cached.
 	// It exceeds the timestamp resolution of any file system.
-	minStableAge = 3 * time.Second
+	minFileAgeToCache = 3 * time.Second
 )
 
 // systemFiles determine the libraries that ssh loads, the default SSH port, and the home directories. Not
 // every system has all of these files.
 var systemFiles = []string{"/etc/ld.so.cache", "/etc/ld.so.preload", "/etc/nsswitch.conf", "/etc/passwd", "/etc/services"}
 
-// systemVariables are name prefixes for the environment variables that ssh's libraries read.
-var systemVariables = []string{"LD_", "DYLD_", "OPENSSL_", "LC_", "LANG", "LOCPATH", "POSIXLY_CORRECT", "HOME="}
+// systemEnvPrefixes are name prefixes for the environment variables that ssh's libraries read.
+var systemEnvPrefixes = []string{"LD_", "DYLD_", "OPENSSL_", "LC_", "LANG", "LOCPATH", "POSIXLY_CORRECT", "HOME="}
 
 // cacheInputs describes everything that an answer of ssh -G depends on.
 type cacheInputs struct {
-	key             string    // the digest of all inputs; "" if the answer must not be cached
-	programKey      string    // the digest of the ssh program, the account and the system
-	whyNotCacheable string    // why the answer must not be cached
-	defaults        *defaults // nil if ssh's defaults are not cached
+	cacheKey         string       // the digest of all inputs; "" if the answer must not be cached
+	defaultsCacheKey string       // the digest of the ssh program, the account and the system
+	whyNotCacheable  string       // why the answer must not be cached
+	defaults         *sshDefaults // nil if ssh's defaults are not cached
 
 	files        map[fileID]*configFile
 	stamps       map[string]fileStamp // metadata of each file and directory that was read, by path
@@ -52,23 +52,23 @@ type cacheInputs struct {
 	cache           *Cache
 	hasher          hash.Hash
 	environ         []string
-	readCount       int       // how many configuration files were read, counting repeats
+	filesReadCount  int       // how many configuration files were read, counting repeats
 	systemConfigDir string    // the directory of the system's configuration
 	expander        *expander // expands the names of included files
 }
 
-func newInputs(environ []string) *cacheInputs {
+func newCacheInputs(environ []string) *cacheInputs {
 	return &cacheInputs{hasher: sha256.New(), environ: environ, files: map[fileID]*configFile{}, stamps: map[string]fileStamp{}}
 }
 
-// mayRunPrograms reports whether the configuration contains a Match exec, or is not fully known.
-func (v *cacheInputs) mayRunPrograms() bool {
+// mayRunMatchExec reports whether the configuration contains a Match exec, or is not fully known.
+func (v *cacheInputs) mayRunMatchExec() bool {
 	for _, f := range v.files {
-		if f.execCount > 0 {
+		if f.matchExecCount > 0 {
 			return true
 		}
 	}
-	return v.key == ""
+	return v.cacheKey == ""
 }
 
 // fileID is the device and the inode of a file.
@@ -76,9 +76,9 @@ type fileID [2]uint64
 
 // configFile is a configuration file.
 type configFile struct {
-	optional  bool // ssh may skip this file, depending on how it expands an Include path
-	execCount int  // how many Match exec criteria the file contains
-	readBySSH bool // ssh reported reading this file
+	sshMaySkip     bool // ssh may skip this file, depending on how it expands an Include path
+	matchExecCount int  // how many Match exec criteria the file contains
+	readBySSH      bool // ssh reported reading this file
 }
 
 // fileStamp holds the metadata used to detect that a file was modified or replaced.
@@ -97,10 +97,10 @@ func stampOf(st fs.FileInfo) (fileStamp, bool) {
 	return fileStamp{id: fileID{uint64(sys.Dev), sys.Ino}, ctime: changeTime(sys), mtime: st.ModTime().UnixNano(), size: st.Size()}, true
 }
 
-// errNotCached is the reason why an answer must not be cached.
-type errNotCached string
+// notCacheableError is the reason why an answer must not be cached.
+type notCacheableError string
 
-func (e errNotCached) Error() string { return string(e) }
+func (e notCacheableError) Error() string { return string(e) }
 
 func (v *cacheInputs) addToDigest(parts ...string) {
 	for _, p := range parts {
@@ -111,37 +111,37 @@ func (v *cacheInputs) addToDigest(parts ...string) {
 
 func (v *cacheInputs) digest() string { return hex.EncodeToString(v.hasher.Sum(nil)) }
 
-// readInputs reads and hashes everything that ssh's answer for a host depends on.
-func (r Resolver) readInputs(program, host string, f Flags) *cacheInputs {
-	v := newInputs(r.environ())
+// hashCacheInputs reads and hashes everything that ssh's answer for a host depends on.
+func (r Resolver) hashCacheInputs(program, host string, f Flags) *cacheInputs {
+	v := newCacheInputs(r.environ())
 	v.cache = r.Cache
 	if r.Cache == nil {
 		v.whyNotCacheable = "there is no cache"
 		return v
 	}
 
-	err := v.addProgram(program)
+	err := v.hashSSHAndSystem(program)
 	if err == nil {
-		v.programKey = v.digest()
-		if text, ok := r.Cache.get(v.programKey); ok {
+		v.defaultsCacheKey = v.digest()
+		if text, ok := r.Cache.get(v.defaultsCacheKey); ok {
 			v.defaults = parseDefaults(text)
 		}
-		err = v.addQuery(r, host, f)
+		err = v.hashArgsAndConfig(r, host, f)
 	}
 	if err != nil {
 		v.whyNotCacheable = err.Error()
 		return v
 	}
 
-	v.key = v.digest()
+	v.cacheKey = v.digest()
 	return v
 }
 
-// addProgram adds the ssh binary, the user account and the system settings to the cache key. It disables caching
+// hashSSHAndSystem adds the ssh binary, the user account and the system settings to the cache key. It disables caching
 // if ssh is a wrapper script, because a script's output could depend on anything.
-func (v *cacheInputs) addProgram(program string) error {
+func (v *cacheInputs) hashSSHAndSystem(program string) error {
 	for _, name := range append([]string{program}, systemFiles...) {
-		if err := v.addStamp(name); err != nil {
+		if err := v.recordFileStamp(name); err != nil {
 			return err
 		}
 		v.addToDigest(name, fmt.Sprint(v.stamps[name]))
@@ -153,7 +153,7 @@ func (v *cacheInputs) addProgram(program string) error {
 
 	var variables []string
 	for _, kv := range v.environ {
-		if slices.ContainsFunc(systemVariables, func(start string) bool { return strings.HasPrefix(kv, start) }) {
+		if slices.ContainsFunc(systemEnvPrefixes, func(start string) bool { return strings.HasPrefix(kv, start) }) {
 			variables = append(variables, kv)
 		}
 	}
@@ -162,25 +162,25 @@ func (v *cacheInputs) addProgram(program string) error {
 	v.addToDigest(variables...)
 	f, err := os.Open(program)
 	if err != nil {
-		return errNotCached("cannot read the ssh program")
+		return notCacheableError("cannot read the ssh program")
 	}
 	defer f.Close()
 
 	head := make([]byte, 4)
-	if _, err := io.ReadFull(f, head); err != nil || !isMachineCode(head) {
-		return errNotCached("the ssh program is a script")
+	if _, err := io.ReadFull(f, head); err != nil || !hasExecutableMagic(head) {
+		return notCacheableError("the ssh program is a script")
 	}
 
 	// If ssh is a symlink to a different program, such as a sandbox launcher, the output also depends on that
 	// program's configuration.
 	if real, err := filepath.EvalSymlinks(program); err != nil || filepath.Base(real) != "ssh" {
-		return errNotCached("the ssh program is a link to another program")
+		return notCacheableError("the ssh program is a link to another program")
 	}
 
 	return nil
 }
 
-func isMachineCode(head []byte) bool {
+func hasExecutableMagic(head []byte) bool {
 	for _, magic := range []string{"\x7fELF", "\xcf\xfa\xed\xfe", "\xca\xfe\xba\xbe"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
 			return true
@@ -189,52 +189,52 @@ func isMachineCode(head []byte) bool {
 	return false
 }
 
-// addStamp adds the stamp of a file to v.stamps.
-func (v *cacheInputs) addStamp(name string) error {
+// recordFileStamp adds the stamp of a file to v.stamps.
+func (v *cacheInputs) recordFileStamp(name string) error {
 	st, err := os.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		v.stamps[name] = fileStamp{missing: true}
 		return nil
 	}
 	if err != nil {
-		return errNotCached("cannot stat " + name)
+		return notCacheableError("cannot stat " + name)
 	}
 
 	s, ok := stampOf(st)
 	if !ok {
-		return errNotCached("this file system does not report inode numbers")
+		return notCacheableError("this file system does not report inode numbers")
 	}
 
 	v.stamps[name] = s
 	return nil
 }
 
-// addQuery adds the ssh -G arguments and the configuration files to the digest.
-func (v *cacheInputs) addQuery(r Resolver, host string, f Flags) error {
+// hashArgsAndConfig adds the ssh -G arguments and the configuration files to the digest.
+func (v *cacheInputs) hashArgsAndConfig(r Resolver, host string, f Flags) error {
 	name, home := currentAccount()
 	v.systemConfigDir = "/etc/ssh"
 	if v.defaults != nil {
-		home = cmp.Or(homeFromKnownHosts(v.defaults.dump.first("userknownhostsfile")), home)
-		if known := splitFiles(v.defaults.dump.first("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
+		home = cmp.Or(homeFromKnownHosts(v.defaults.dump.firstValue("userknownhostsfile")), home)
+		if known := splitFileList(v.defaults.dump.firstValue("globalknownhostsfile"))[0]; filepath.IsAbs(known) {
 			v.systemConfigDir = filepath.Dir(known)
 		}
 	}
 
-	v.expander = &expander{alias: host, hostName: host, userName: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), jump: f.Jump, localUser: name, home: home,
-		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(v.environ, name) }, hasJumpToken: true}
+	v.expander = &expander{alias: host, hostName: host, remoteUser: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), lastJumpHost: f.ProxyJump, localUser: name, home: home,
+		localHost: localHost(), lookupEnv: func(name string) (string, bool) { return lookupVariable(v.environ, name) }, supportsJumpToken: true}
 	v.addToDigest(host, home, v.systemConfigDir)
 	v.addToDigest(f.Args()...)
 	for _, a := range f.Args() {
-		v.addVariables(a)
+		v.hashReferencedEnvVars(a)
 	}
 
 	for _, o := range f.Options {
-		if err := v.addLine(o, lineSource{depth: -1}, &configFile{}); err != nil {
+		if err := v.hashLineDependencies(o, lineSource{includeDepth: -1}, &configFile{}); err != nil {
 			return fmt.Errorf("-o %s: %w", o, err)
 		}
 	}
 
-	for _, i := range f.Identities {
+	for _, i := range f.IdentityFiles {
 		// The answer depends on whether an identity file exists, because ssh prints a warning if it is
 		// missing.
 		path, err := v.expander.expandTilde(i)
@@ -256,22 +256,22 @@ func (v *cacheInputs) addQuery(r Resolver, host string, f Flags) error {
 		if err != nil {
 			return err
 		}
-		return v.addFile(path, lineSource{isUserConfig: true})
+		return v.hashFileAndIncludes(path, lineSource{isUserConfig: true})
 	}
 
 	if !filepath.IsAbs(home) {
-		return errNotCached("the account's home directory is unknown")
+		return notCacheableError("the account's home directory is unknown")
 	}
-	if err := v.addFile(filepath.Join(home, ".ssh", "config"), lineSource{isUserConfig: true}); err != nil {
+	if err := v.hashFileAndIncludes(filepath.Join(home, ".ssh", "config"), lineSource{isUserConfig: true}); err != nil {
 		return err
 	}
 
 	system := v.systemConfigDir + "/ssh_config"
-	if err := v.addFile(system, lineSource{}); err != nil {
+	if err := v.hashFileAndIncludes(system, lineSource{}); err != nil {
 		return err
 	}
 	if v.defaults == nil && v.stamps[system].missing {
-		return errNotCached("the location of the system-wide ssh_config is not known yet")
+		return notCacheableError("the location of the system-wide ssh_config is not known yet")
 	}
 
 	return nil
@@ -280,26 +280,26 @@ func (v *cacheInputs) addQuery(r Resolver, host string, f Flags) error {
 // lineSource describes where a configuration line comes from.
 type lineSource struct {
 	isUserConfig bool // the file is part of the person's configuration, not the system's
-	optional     bool // ssh may skip the file, depending on how it expands an Include path
-	depth        int  // the Include nesting depth, or -1 for a line given with -o
+	sshMaySkip   bool // ssh may skip the file, depending on how it expands an Include path
+	includeDepth int  // the Include nesting depth, or -1 for a line given with -o
 }
 
-// addFile adds a configuration file, and every file that it includes, to the digest.
-func (v *cacheInputs) addFile(path string, in lineSource) error {
-	if v.readCount++; in.depth > maxIncludeDepth || v.readCount > maxFiles {
-		return errNotCached("there are too many configuration files")
+// hashFileAndIncludes adds a configuration file, and every file that it includes, to the digest.
+func (v *cacheInputs) hashFileAndIncludes(path string, in lineSource) error {
+	if v.filesReadCount++; in.includeDepth > maxIncludeDepth || v.filesReadCount > maxFiles {
+		return notCacheableError("there are too many configuration files")
 	}
 
-	text, err := v.readFile(path)
+	text, err := v.scanAndHashFile(path)
 	if err != nil || text == nil {
 		return err
 	}
 
 	id := v.stamps[path].id
-	f := &configFile{optional: in.optional && (v.files[id] == nil || v.files[id].optional)}
+	f := &configFile{sshMaySkip: in.sshMaySkip && (v.files[id] == nil || v.files[id].sshMaySkip)}
 	v.files[id] = f
-	for _, line := range text.lines {
-		if err := v.addLine(line.text, in, f); err != nil {
+	for _, line := range text.cacheRelevantLines {
+		if err := v.hashLineDependencies(line.text, in, f); err != nil {
 			return fmt.Errorf("%s line %d: %w", path, line.number, err)
 		}
 	}
@@ -307,9 +307,9 @@ func (v *cacheInputs) addFile(path string, in lineSource) error {
 	return nil
 }
 
-// readFile scans a file, and adds its content, owner and mode to the digest. A missing file is
+// scanAndHashFile scans a file, and adds its content, owner and mode to the digest. A missing file is
 // recorded in the digest too.
-func (v *cacheInputs) readFile(path string) (*scannedFile, error) {
+func (v *cacheInputs) scanAndHashFile(path string) (*scannedFile, error) {
 	if path == "/dev/null" {
 		v.addToDigest("empty", path)
 		return nil, nil
@@ -323,14 +323,14 @@ func (v *cacheInputs) readFile(path string) (*scannedFile, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, errNotCached("cannot stat " + path)
+		return nil, notCacheableError("cannot stat " + path)
 	}
 
 	if !st.Mode().IsRegular() {
-		return nil, errNotCached(path + " is not a regular file")
+		return nil, notCacheableError(path + " is not a regular file")
 	}
 
-	text, err := v.cache.scan(path, st)
+	text, err := v.cache.scanFileCached(path, st)
 	if err != nil {
 		return nil, err
 	}
@@ -340,11 +340,11 @@ func (v *cacheInputs) readFile(path string) (*scannedFile, error) {
 	return text, nil
 }
 
-// areFilesStable reports whether every file was last changed more than minStableAge ago. A newer file could be
+// areFilesOldEnough reports whether every file was last changed more than minFileAgeToCache ago. A newer file could be
 // modified again without its timestamp changing.
-func (v *cacheInputs) areFilesStable(now time.Time) bool {
+func (v *cacheInputs) areFilesOldEnough(now time.Time) bool {
 	for _, s := range v.stamps {
-		if !s.missing && now.Add(-minStableAge).UnixNano() < max(s.ctime, s.mtime) {
+		if !s.missing && now.Add(-minFileAgeToCache).UnixNano() < max(s.ctime, s.mtime) {
 			return false
 		}
 	}

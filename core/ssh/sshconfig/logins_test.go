@@ -139,10 +139,10 @@ func (l *loginLab) logIn(t *testing.T, dir string, output io.Writer) error {
 	t.Chdir(dir)
 	t.Setenv("SSH_AUTH_SOCK", l.shared+"/agent")
 	connector := ssh.Connector{
-		Resolver: sshconfig.Resolver{Getenv: os.Getenv},
-		Pins:     hostkey.OpenStore(t.TempDir()),
-		Notef:    t.Logf,
-		Output:   printable.NewWriter(output),
+		Resolver:             sshconfig.Resolver{Getenv: os.Getenv},
+		Pins:                 hostkey.OpenStore(t.TempDir()),
+		Notef:                t.Logf,
+		ProxyAndBannerOutput: printable.NewWriter(output),
 		StartTransport: func(_ context.Context, name string, host sdk.TransportHost) (ssh.Transport, error) {
 			all := map[string]sdk.Transport{
 				"direct": direct.Transport{}, "proxyjump": &proxyjump.Transport{}, "proxycommand": &proxycommand.Transport{},
@@ -151,7 +151,7 @@ func (l *loginLab) logIn(t *testing.T, dir string, output io.Writer) error {
 		},
 	}
 
-	conn, err := connector.Connect(t.Context(), "web", sshconfig.Flags{ConfigFile: "config"}, &ssh.Confirmation{Trust: hostkey.ByKnownHosts})
+	conn, err := connector.Connect(t.Context(), "web", sshconfig.Flags{ConfigFile: "config"}, &ssh.HostKeyOptions{TrustSource: hostkey.ByKnownHosts})
 	if err == nil {
 		conn.Close()
 	}

@@ -3,8 +3,8 @@ package sshconfig
 import "golang.org/x/sys/unix"
 
 const (
-	getModes         = unix.TIOCGETA
-	flushAndSetModes = unix.TIOCSETAF
+	ioctlGetTermios      = unix.TIOCGETA
+	ioctlFlushSetTermios = unix.TIOCSETAF
 )
 
 // childrenOf returns the children of a process, or nil if the kernel does not list them.

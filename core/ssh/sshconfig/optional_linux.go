@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	getModes         = unix.TCGETS
-	flushAndSetModes = unix.TCSETSF
+	ioctlGetTermios      = unix.TCGETS
+	ioctlFlushSetTermios = unix.TCSETSF
 )
 
 // childrenOf returns the children of a process, or nil if the kernel does not list them.

@@ -27,9 +27,9 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 		interrupts    bool
 		want          error
 	}{
-		{name: "user name", prepare: "true", want: ErrNotNeeded},
-		{name: "single key", prepare: "stty -icanon", want: ErrNotNeeded},
-		{name: "echo was already off", prepare: "stty -echo", echoWasOff: true, want: ErrNotNeeded},
+		{name: "user name", prepare: "true", want: ErrConnNotNeeded},
+		{name: "single key", prepare: "stty -icanon", want: ErrConnNotNeeded},
+		{name: "echo was already off", prepare: "stty -echo", echoWasOff: true, want: ErrConnNotNeeded},
 		{name: "password", prepare: "stty -echo"},
 		{name: "between two passwords", prepare: "stty -echo; printf First? >&2; read -r _; stty echo"},
 		{name: "interrupted password", prepare: "stty -echo", interrupts: true, want: context.Canceled},
@@ -53,7 +53,7 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
 			var user sync.WaitGroup
-			ctx = WithOptional(ctx, func(ctx context.Context) bool {
+			ctx = WithOptionalConn(ctx, func(ctx context.Context) bool {
 				screen := bufio.NewReader(master)
 				if strings.Contains(c.prepare, "First?") {
 					screen.ReadString('?')
@@ -62,7 +62,7 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 				screen.ReadString(':')
 
 				// The user continues once fleet has looked at the terminal.
-				asks := ctx.Value(modesKey{}).(*atomic.Pointer[termModeWatcher]).Load().asksForSecret()
+				asks := ctx.Value(modeWatcherKey{}).(*atomic.Pointer[termModeWatcher]).Load().mayBeTypingPassword()
 				switch {
 				case c.interrupts:
 					master.WriteString("half")
@@ -73,14 +73,14 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 				return true
 			})
 
-			terminal := NewTerminal(tty, func(context.Context) (func(), error) { return func() {}, nil })
-			r := Resolver{Getenv: os.Getenv, Terminal: func() *Terminal { return terminal }}
+			terminal := NewMatchExecTerminal(tty, func(context.Context) (func(), error) { return func() {}, nil })
+			r := Resolver{Getenv: os.Getenv, Terminal: func() *MatchExecTerminal { return terminal }}
 			_, err := r.Resolve(ctx, "web", Flags{ConfigFile: dir + "/config"})
 			user.Wait()
 			if !errors.Is(err, c.want) {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
-			if after, err := unix.IoctlGetTermios(int(tty.Fd()), getModes); err != nil || *after != before {
+			if after, err := unix.IoctlGetTermios(int(tty.Fd()), ioctlGetTermios); err != nil || *after != before {
 				t.Errorf("got the modes %+v (%v), want %+v", after, err, before)
 			}
 
@@ -106,16 +106,16 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 		if !on {
 			modes.Lflag &^= unix.ECHO
 		}
-		if err := unix.IoctlSetTermios(int(tty.Fd()), flushAndSetModes, &modes); err != nil {
+		if err := unix.IoctlSetTermios(int(tty.Fd()), ioctlFlushSetTermios, &modes); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	synctest.Test(t, func(t *testing.T) {
 		result := make(chan bool)
-		ctx, stop := cancelWhenNotNeeded(WithOptional(t.Context(), func(context.Context) bool { return <-result }))
+		ctx, stop := cancelWhenNotNeeded(WithOptionalConn(t.Context(), func(context.Context) bool { return <-result }))
 		defer stop()
-		watchModes(ctx, tty)
+		newTermModeWatcher(ctx, tty)
 		setEcho(false)
 		result <- true
 
@@ -133,7 +133,7 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 			setEcho(step.echo)
 			time.Sleep(step.lasts)
 			synctest.Wait()
-			if got := isNotNeeded(ctx); got != step.stopped {
+			if got := wasCanceledAsUnneeded(ctx); got != step.stopped {
 				t.Fatalf("after %s: got stopped = %t, want %t", step.name, got, step.stopped)
 			}
 		}
@@ -143,8 +143,8 @@ func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
 func TestBackgroundCommandWaitsForNoPassword(t *testing.T) {
 	if os.Getenv("TEST_AS_JOB") != "" {
 		w := &termModeWatcher{fd: int(os.Stdout.Fd())}
-		w.echoOffAt.Store(new(time.Now().Add(time.Hour)))
-		fmt.Println("waits:", w.asksForSecret())
+		w.lastEchoOffAt.Store(new(time.Now().Add(time.Hour)))
+		fmt.Println("waits:", w.mayBeTypingPassword())
 		return
 	}
 
@@ -173,10 +173,10 @@ func openTerminal(t *testing.T, withoutEcho bool) (master, tty *os.File, modes u
 		tty.Close()
 	})
 
-	current, err := unix.IoctlGetTermios(int(tty.Fd()), getModes)
+	current, err := unix.IoctlGetTermios(int(tty.Fd()), ioctlGetTermios)
 	if err == nil && withoutEcho {
 		current.Lflag &^= unix.ECHO
-		err = unix.IoctlSetTermios(int(tty.Fd()), flushAndSetModes, current)
+		err = unix.IoctlSetTermios(int(tty.Fd()), ioctlFlushSetTermios, current)
 	}
 	if err != nil {
 		t.Fatal(err)

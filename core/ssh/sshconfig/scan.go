@@ -13,9 +13,9 @@ import (
 
 // scannedFile is what the cache key needs of a configuration file.
 type scannedFile struct {
-	stamp  fileStamp
-	digest string         // of the content, the owner and the mode
-	lines  []numberedLine // those that matter beyond their text
+	stamp              fileStamp
+	digest             string         // of the content, the owner and the mode
+	cacheRelevantLines []numberedLine // those that matter beyond their text
 }
 
 type numberedLine struct {
@@ -23,8 +23,8 @@ type numberedLine struct {
 	text   string
 }
 
-// scan is like scanFile, but reads a file only once for all hosts of a command. "now" is the file's current metadata.
-func (c *Cache) scan(path string, now fs.FileInfo) (*scannedFile, error) {
+// scanFileCached is like scanFile, but reads a file only once for all hosts of a command. "now" is the file's current metadata.
+func (c *Cache) scanFileCached(path string, now fs.FileInfo) (*scannedFile, error) {
 	if c == nil {
 		return scanFile(path)
 	}
@@ -37,7 +37,7 @@ func (c *Cache) scan(path string, now fs.FileInfo) (*scannedFile, error) {
 		return known, nil
 	}
 
-	stableBefore := c.now().Add(-minStableAge).UnixNano()
+	stableBefore := c.now().Add(-minFileAgeToCache).UnixNano()
 	text, err := scanFile(path)
 	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= stableBefore { // a newer file can change and keep its stamp
 		if c.scannedByPath == nil || len(c.scannedByPath) >= maxFiles {
@@ -49,9 +49,9 @@ func (c *Cache) scan(path string, now fs.FileInfo) (*scannedFile, error) {
 	return text, err
 }
 
-// affectsCacheKey reports whether inputs.addLine has anything to do with a line.
+// affectsCacheKey reports whether cacheInputs.hashLineDependencies has anything to do with a line.
 func affectsCacheKey(line string) bool {
-	bare := strings.ToLower(strings.TrimLeft(unquote.Replace(line), whitespace+"="))
+	bare := strings.ToLower(strings.TrimLeft(quoteStripper.Replace(line), whitespace+"="))
 	return strings.ContainsAny(bare, "$~") || strings.HasPrefix(bare, "match") || strings.HasPrefix(bare, "include") || strings.HasPrefix(bare, "loglevel")
 }
 
@@ -59,7 +59,7 @@ func affectsCacheKey(line string) bool {
 func scanFile(path string) (*scannedFile, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, errNotCached("cannot read " + path)
+		return nil, notCacheableError("cannot read " + path)
 	}
 	defer f.Close()
 
@@ -70,24 +70,24 @@ func scanFile(path string) (*scannedFile, error) {
 
 	s, ok := stampOf(st)
 	if !ok {
-		return nil, errNotCached("this file system does not report inode numbers")
+		return nil, notCacheableError("this file system does not report inode numbers")
 	}
 
 	content, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	switch {
 	case err != nil:
-		return nil, errNotCached("cannot read " + path)
+		return nil, notCacheableError("cannot read " + path)
 	case len(content) > maxFileSize:
-		return nil, errNotCached(path + " is too large")
+		return nil, notCacheableError(path + " is too large")
 	case bytes.IndexByte(content, 0) >= 0:
-		return nil, errNotCached(path + " contains a NUL byte")
+		return nil, notCacheableError(path + " contains a NUL byte")
 	}
 
 	sum := sha256.Sum256(content)
 	text := &scannedFile{stamp: s, digest: fmt.Sprintf("%s %d %x", st.Mode(), st.Sys().(*syscall.Stat_t).Uid, sum)}
 	for i, line := range strings.Split(string(content), "\n") {
 		if affectsCacheKey(line) {
-			text.lines = append(text.lines, numberedLine{number: i + 1, text: line})
+			text.cacheRelevantLines = append(text.cacheRelevantLines, numberedLine{number: i + 1, text: line})
 		}
 	}
 

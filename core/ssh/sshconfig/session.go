@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// Session holds the options that apply to one command and not to its connection.
-type Session struct {
-	Env          map[string]string // the variables selected by SendEnv or defined by SetEnv
-	AgentSocket  string            // the socket of the ssh-agent that can be forwarded, or ""
-	ForwardAgent bool              // ForwardAgent is on
+// SessionOptions holds the options that apply to one command and not to its connection.
+type SessionOptions struct {
+	Env            map[string]string // the variables selected by SendEnv or defined by SetEnv
+	SSHAgentSocket string            // the socket of the ssh-agent that can be forwarded, or ""
+	ForwardAgent   bool              // ForwardAgent is on
 }
 
-// Session returns the session options from the configuration of a host.
-func (r Resolver) Session(c *Config) Session {
-	s := Session{Env: map[string]string{}, AgentSocket: c.IdentityAgent}
+// SessionOptions returns the session options from the configuration of a host.
+func (r Resolver) SessionOptions(c *Config) SessionOptions {
+	s := SessionOptions{Env: map[string]string{}, SSHAgentSocket: c.IdentityAgent}
 	for _, pattern := range c.dump.values("sendenv") {
 		// Skip a pattern that starts with a wildcard, because it could override HOME and PATH on the machine. Unlike
 		// with ssh, sshd's AcceptEnv does not filter these variables.
@@ -35,12 +35,12 @@ func (r Resolver) Session(c *Config) Session {
 		}
 	}
 
-	switch forward := c.dump.first("forwardagent"); forward {
+	switch forward := c.dump.firstValue("forwardagent"); forward {
 	case "", "no", "false":
 	case "yes", "true":
 		s.ForwardAgent = true
 	default: // a path or $VARIABLE; if it cannot be expanded, nothing is forwarded
-		s.AgentSocket, _ = c.expander.agentSocket(forward, c.expandsPaths)
+		s.SSHAgentSocket, _ = c.expander.agentSocket(forward, c.sshExpandsPaths)
 		s.ForwardAgent = true
 	}
 

@@ -27,7 +27,7 @@
 // names, which are made absolute first.
 //
 // fleet runs ssh -G with -vvv, so that ssh reports which files it reads. fleet compares this report
-// with its own list of files (inputs.compareTrace). The answer is cached only if ssh read exactly
+// with its own list of files (cacheInputs.describeTraceMismatch). The answer is cached only if ssh read exactly
 // these files, looked for no other file, and ran no program. A Match exec does not prevent caching
 // if its other criteria do not fit the host, because ssh then does not run the program. If a
 // vendor's ssh uses other paths, fleet still works, but without the cache.
@@ -62,7 +62,7 @@ type Resolver struct {
 	// is nil, the Resolver uses those of the current process.
 	UserEnv *UserEnv
 	// Terminal is called before an ssh that may run Match exec programs. It is nil, or returns nil, if no user is watching.
-	Terminal func() *Terminal
+	Terminal func() *MatchExecTerminal
 	// TransportRules returns the rules that choose a transport for a Chain. The first match wins. It can be nil.
 	TransportRules func() ([]TransportRule, error)
 }
@@ -70,13 +70,13 @@ type Resolver struct {
 // errNoSSH means that ssh is needed to resolve the destination, but is not installed. It may be wrapped.
 var errNoSSH = errors.New("no ssh program in PATH")
 
-// errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like errNoSSH.
-var errNoAccount = errors.New("ssh refuses to run, because the user ID has no entry in /etc/passwd")
+// errNoPasswdEntry means that ssh is installed but refuses to run. The Resolver treats it like errNoSSH.
+var errNoPasswdEntry = errors.New("ssh refuses to run, because the user ID has no entry in /etc/passwd")
 
-// noSSHError returns the error for a task that needs ssh. "why" is errNoSSH or errNoAccount.
+// noSSHError returns the error for a task that needs ssh. "why" is errNoSSH or errNoPasswdEntry.
 func noSSHError(what string, why error) error {
 	f := fault.New(fault.Failure, "no_ssh", "%s: %w", what, why)
-	if errors.Is(why, errNoAccount) {
+	if errors.Is(why, errNoPasswdEntry) {
 		return f.WithHint("add the user ID %d to /etc/passwd, or use user@host:port without -F, -J and -o", os.Getuid())
 	}
 	return f.WithHint("install the OpenSSH client, or give the destination as user@host:port")
@@ -92,9 +92,9 @@ func (r Resolver) Resolve(ctx context.Context, dest string, f Flags) (*Config, e
 	return c, c.expandErr
 }
 
-// Inspect is like Resolve, but its result is only for display. As with ssh -G, a value that cannot be
+// ResolveForDisplay is like Resolve, but its result is only for display. As with ssh -G, a value that cannot be
 // expanded is left unchanged.
-func (r Resolver) Inspect(ctx context.Context, dest string, f Flags) (*Config, error) {
+func (r Resolver) ResolveForDisplay(ctx context.Context, dest string, f Flags) (*Config, error) {
 	return r.resolve(ctx, dest, f, true)
 }
 
@@ -113,19 +113,19 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	}
 
 	a, err := r.queryHost(ctx, d.Host, f, show)
-	if errors.Is(err, errNoSSH) || errors.Is(err, errNoAccount) {
+	if errors.Is(err, errNoSSH) || errors.Is(err, errNoPasswdEntry) {
 		return r.resolveWithoutSSH(d, f, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	c, err := configOf(d.Host, a, r.lookupEnv)
+	c, err := configFromResult(d.Host, a, r.lookupEnv)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, id := range f.Identities {
+	for _, id := range f.IdentityFiles {
 		if path, err := c.expander.expandTilde(id); err == nil && !isNone(id) {
 			if path, err = r.absPath(path); err == nil {
 				_, err = os.Stat(path)
@@ -139,7 +139,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	return c, nil
 }
 
-func isAddress(host string) bool {
+func isIPAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }

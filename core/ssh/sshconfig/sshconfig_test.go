@@ -38,8 +38,8 @@ func TestParseDestinationRefusesUnsafeInput(t *testing.T) {
 		"@a", "u@", "[::1", "[::1]x", "ssh://u:p@a", "ssh://", "a;b", "$(x)", "-l@a", "a\nb"} {
 		if d, err := ParseDestination(in); err == nil {
 			t.Errorf("%q was taken as %+v", in, d)
-		} else if fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%q: exit %d", in, fault.Of(err).Exit)
+		} else if fault.Of(err).ExitStatus != fault.Usage {
+			t.Errorf("%q: exit %d", in, fault.Of(err).ExitStatus)
 		}
 	}
 }
@@ -98,16 +98,16 @@ Host jumpy
 	if d := cmp.Diff(want, c, cmpopts.IgnoreUnexported(Config{})); d != "" {
 		t.Errorf(`Diff: got %q, want ""`, d)
 	}
-	if c.HostKeyName() != "prod-key" || c.String() != "deploy@10.9.8.7:2200" {
-		t.Errorf("host key name and address: got %q, %q; want prod-key and deploy@10.9.8.7:2200", c.HostKeyName(), c.String())
+	if c.KnownHostsName() != "prod-key" || c.String() != "deploy@10.9.8.7:2200" {
+		t.Errorf("host key name and address: got %q, %q; want prod-key and deploy@10.9.8.7:2200", c.KnownHostsName(), c.String())
 	}
 
 	c, err = resolver(dir).Resolve(t.Context(), "dana@jumpy:2222", Flags{ConfigFile: file})
 	if err != nil || c.ProxyJump != "bastion" || c.Port != 2222 || c.User != "dana" || c.IdentityFileSet || c.IdentityAgent != "/run/agent.sock" {
 		t.Errorf("Resolve: got %+v, error %v; want dana on port 2222 through bastion, with the configured agent", c, err)
 	}
-	if c.HostKeyName() != "[jumpy]:2222" {
-		t.Errorf(`Resolve: got %q, want "[jumpy]:2222"`, c.HostKeyName())
+	if c.KnownHostsName() != "[jumpy]:2222" {
+		t.Errorf(`Resolve: got %q, want "[jumpy]:2222"`, c.KnownHostsName())
 	}
 
 	bad := filepath.Join(dir, "bad")
@@ -145,7 +145,7 @@ func TestUnusableSSHIsNotTreatedAsMissing(t *testing.T) {
 }
 
 func TestFlagsRoundTrip(t *testing.T) {
-	f := Flags{ConfigFile: "c", Identities: []string{"a", "b"}, Jump: "j", Port: 5, User: "u", Options: []string{"X=y"}}
+	f := Flags{ConfigFile: "c", IdentityFiles: []string{"a", "b"}, ProxyJump: "j", Port: 5, User: "u", Options: []string{"X=y"}}
 	back, err := ParseFlags(f.Args())
 	if err != nil || cmp.Diff(f, back) != "" {
 		t.Fatalf("FlagsOf: got back %v, error %v; want the same flags after a round trip", back, err)

@@ -51,7 +51,7 @@ func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 
 			command := func() []string {
 				t.Helper()
-				if _, err := w.r.Chain(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); err != nil {
+				if _, err := w.r.ResolveChain(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); err != nil {
 					t.Fatal(err)
 				}
 				return starts()

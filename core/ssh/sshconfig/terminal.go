@@ -19,51 +19,51 @@ import (
 )
 
 const (
-	// attendedTimeout replaces queryTimeout at a terminal, where the user can press Ctrl-C.
-	attendedTimeout = 15 * time.Minute
-	// headStart is how long other hosts wait to see whether the command's first ssh asks something.
-	headStart = 300 * time.Millisecond
-	// minStallTime is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
-	minStallTime = time.Second
+	// terminalQueryTimeout replaces queryTimeout at a terminal, where the user can press Ctrl-C.
+	terminalQueryTimeout = 15 * time.Minute
+	// firstSSHHeadStart is how long other hosts wait to see whether the command's first ssh asks something.
+	firstSSHHeadStart = 300 * time.Millisecond
+	// minRunBeforeOutput is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
+	minRunBeforeOutput = time.Second
 	// pollInterval is how often fleet examines the output of a running ssh.
 	pollInterval = 50 * time.Millisecond
 )
 
-// Terminal lets the Match exec programs of one command talk to the user. It is safe for concurrent use.
+// MatchExecTerminal lets the Match exec programs of one command talk to the user. It is safe for concurrent use.
 //
 // One ssh at a time runs at the user's terminal. Nothing tells in advance whether a program will ask, so the others run
 // meanwhile, each at a hidden terminal. One that asks there is killed, and runs again when its turn comes. By then the
 // first login has usually made the question unnecessary.
-type Terminal struct {
-	output     io.Writer
-	holdScreen func(context.Context) (release func(), err error)
+type MatchExecTerminal struct {
+	output             io.Writer
+	suspendOtherOutput func(context.Context) (release func(), err error)
 
-	ttyLock        chan struct{} // full while an ssh has the terminal
-	firstStarted   atomic.Bool
-	mayShowPrompt  atomic.Bool   // see MayShowPrompt
-	othersMayStart chan struct{} // closed when the first ssh has ended, or has used its head start without asking
-	releaseOthers  func()
+	ttyLock         chan struct{} // full while an ssh has the terminal
+	firstSSHStarted atomic.Bool
+	mayBeAtPrompt   atomic.Bool   // see MayBeAtPrompt
+	othersMayStart  chan struct{} // closed when the first ssh has ended, or has used its head start without asking
+	letOthersStart  func()
 }
 
-// NewTerminal returns the Terminal of a command that runs in the foreground. hold keeps the command's other prompts
+// NewMatchExecTerminal returns the MatchExecTerminal of a command that runs in the foreground. hold keeps the command's other prompts
 // and output off the screen.
-func NewTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *Terminal {
-	t := &Terminal{output: output, holdScreen: hold, ttyLock: make(chan struct{}, 1), othersMayStart: make(chan struct{})}
-	t.releaseOthers = sync.OnceFunc(func() { close(t.othersMayStart) })
+func NewMatchExecTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *MatchExecTerminal {
+	t := &MatchExecTerminal{output: output, suspendOtherOutput: hold, ttyLock: make(chan struct{}, 1), othersMayStart: make(chan struct{})}
+	t.letOthersStart = sync.OnceFunc(func() { close(t.othersMayStart) })
 	return t
 }
 
-// MayShowPrompt reports whether a program may be waiting at a prompt, so that the terminal's last line must not be
+// MayBeAtPrompt reports whether a program may be waiting at a prompt, so that the terminal's last line must not be
 // erased. fleet cannot see what a program writes to /dev/tty. t can be nil.
-func (t *Terminal) MayShowPrompt() bool { return t != nil && t.mayShowPrompt.Load() }
+func (t *MatchExecTerminal) MayBeAtPrompt() bool { return t != nil && t.mayBeAtPrompt.Load() }
 
 // errWaitsForUser means that ssh was killed at a hidden terminal, because a program waited for the user.
 var errWaitsForUser = errors.New("a Match exec program needs the terminal")
 
-// run is Resolver.run for an ssh that may start programs.
-func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err error) {
-	if t.firstStarted.CompareAndSwap(false, true) {
-		defer t.releaseOthers()
+// runSSH is Resolver.runSSH for an ssh that may start programs.
+func (t *MatchExecTerminal) runSSH(ctx context.Context, q sshInvocation) (out, errOut string, err error) {
+	if t.firstSSHStarted.CompareAndSwap(false, true) {
+		defer t.letOthersStart()
 	} else {
 		select {
 		case <-t.othersMayStart:
@@ -76,7 +76,7 @@ func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err er
 	select {
 	case t.ttyLock <- struct{}{}:
 	default:
-		out, errOut, err = q.run(ctx, attendedTimeout, runHidden)
+		out, errOut, err = q.run(ctx, terminalQueryTimeout, runOnHiddenPTY)
 		if !errors.Is(err, errWaitsForUser) {
 			return out, errOut, err
 		}
@@ -90,17 +90,17 @@ func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err er
 	}
 	defer func() { <-t.ttyLock }()
 
-	return q.run(ctx, attendedTimeout, func(cmd *exec.Cmd, stderr *limitedBuffer) error {
-		return t.runVisible(ctx, cmd, stderr, q.host, willAsk)
+	return q.run(ctx, terminalQueryTimeout, func(cmd *exec.Cmd, stderr *limitedBuffer) error {
+		return t.runOnUserTerminal(ctx, cmd, stderr, q.host, willAsk)
 	})
 }
 
-// runVisible runs ssh in fleet's process group, which can read the terminal and receives Ctrl-C.
-func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limitedBuffer, host string, willAsk bool) error {
+// runOnUserTerminal runs ssh in fleet's process group, which can read the terminal and receives Ctrl-C.
+func (t *MatchExecTerminal) runOnUserTerminal(ctx context.Context, cmd *exec.Cmd, stderr *limitedBuffer, host string, willAsk bool) error {
 	release := func() {}
 	defer func() { release() }()
 	hold := sync.OnceFunc(func() {
-		if held, err := t.holdScreen(ctx); err == nil { // otherwise the command is ending
+		if held, err := t.suspendOtherOutput(ctx); err == nil { // otherwise the command is ending
 			release = held
 		}
 	})
@@ -110,7 +110,7 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 
 	shown := 0
 	show := func() {
-		if text := programOutput(stderr.String()); len(text) > shown {
+		if text := stripSSHDebugLog(stderr.String()); len(text) > shown {
 			io.WriteString(t.output, text[shown:])
 			shown = len(text)
 		}
@@ -119,22 +119,22 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		fmt.Fprintf(t.output, "fleet: still waiting for ssh -G %s, which runs your Match exec programs\n", printable.Line(host))
 	})
 
-	modes := watchModes(ctx, t.output)
-	defer t.mayShowPrompt.Store(false)
+	modes := newTermModeWatcher(ctx, t.output)
+	defer t.mayBeAtPrompt.Store(false)
 	err := runAndPoll(cmd, func(running time.Duration) {
-		modes.poll()
-		t.mayShowPrompt.Store(running >= headStart)
-		asks := looksLikeQuestion(programOutput(stderr.String()))
-		if !asks && running >= headStart {
-			t.releaseOthers()
+		modes.recordModeChanges()
+		t.mayBeAtPrompt.Store(running >= firstSSHHeadStart)
+		asks := hasURLOrPrompt(stripSSHDebugLog(stderr.String()))
+		if !asks && running >= firstSSHHeadStart {
+			t.letOthersStart()
 		}
 
-		if asks && running >= headStart {
+		if asks && running >= firstSSHHeadStart {
 			hold()
 			show()
 		}
 
-		if running >= minStallTime {
+		if running >= minRunBeforeOutput {
 			show()
 		}
 		if running >= queryTimeout && shown == 0 {
@@ -149,15 +149,15 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 	if wasKilled := cmd.ProcessState != nil && !cmd.ProcessState.Exited(); wasKilled {
 		modes.restore()
 	}
-	if err != nil && isNotNeeded(ctx) && t.mayShowPrompt.Load() { // the cursor may be behind a prompt
+	if err != nil && wasCanceledAsUnneeded(ctx) && t.mayBeAtPrompt.Load() { // the cursor may be behind a prompt
 		fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))
 	}
 
 	return err
 }
 
-// runHidden runs ssh at a terminal that nobody sees, and kills it if a program waits for the user.
-func runHidden(cmd *exec.Cmd, stderr *limitedBuffer) error {
+// runOnHiddenPTY runs ssh at a terminal that nobody sees, and kills it if a program waits for the user.
+func runOnHiddenPTY(cmd *exec.Cmd, stderr *limitedBuffer) error {
 	master, tty, err := pty.Open()
 	if err != nil {
 		return errWaitsForUser // wait for the real terminal
@@ -171,12 +171,12 @@ func runHidden(cmd *exec.Cmd, stderr *limitedBuffer) error {
 	cmd.Stdin = tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 
-	screen := &limitedBuffer{remaining: maxOutputBytes}
+	screen := &limitedBuffer{bytesLeft: maxOutputBytes}
 	go io.Copy(screen, master) // this goroutine ends when the terminal is closed
 
 	killed := false
 	err = runAndPoll(cmd, func(running time.Duration) {
-		if waitsForUser(screen.String(), programOutput(stderr.String()), running) {
+		if seemsToWaitForUser(screen.String(), stripSSHDebugLog(stderr.String()), running) {
 			killed = true
 			killGroup(cmd)
 		}
@@ -187,12 +187,12 @@ func runHidden(cmd *exec.Cmd, stderr *limitedBuffer) error {
 	return err
 }
 
-// waitsForUser judges a program by what it wrote to its hidden terminal and to standard error. Killing a program that
+// seemsToWaitForUser judges a program by what it wrote to its hidden terminal and to standard error. Killing a program that
 // only reports progress could leave its locks behind, so all but a prompt at the terminal gets as long as in a script.
-func waitsForUser(screen, stderr string, running time.Duration) bool {
+func seemsToWaitForUser(screen, stderr string, running time.Duration) bool {
 	screen = strings.TrimRight(screen, " ")
 	if strings.HasSuffix(screen, ":") || strings.HasSuffix(screen, "?") {
-		return running >= minStallTime
+		return running >= minRunBeforeOutput
 	}
 	return running >= queryTimeout && (screen != "" || stderr != "")
 }
@@ -223,11 +223,11 @@ var sshLogPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)(debug[123]: |^OpenSSH_|Pseudo-terminal will not be allocated).*\n?`)
 })
 
-// programOutput returns what Match exec programs wrote to ssh's standard error, along with ssh's warnings.
-func programOutput(stderr string) string { return sshLogPattern().ReplaceAllString(stderr, "") }
+// stripSSHDebugLog returns what Match exec programs wrote to ssh's standard error, along with ssh's warnings.
+func stripSSHDebugLog(stderr string) string { return sshLogPattern().ReplaceAllString(stderr, "") }
 
-// looksLikeQuestion reports whether a program's output contains a URL, or ends with a prompt.
-func looksLikeQuestion(text string) bool {
+// hasURLOrPrompt reports whether a program's output contains a URL, or ends with a prompt.
+func hasURLOrPrompt(text string) bool {
 	text = strings.TrimRight(text, " ")
 	return strings.Contains(text, "://") || strings.TrimRight(text, ":?>]") != text
 }

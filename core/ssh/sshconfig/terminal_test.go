@@ -32,8 +32,8 @@ func TestMatchExecOfManyHostsAtTerminal(t *testing.T) {
 			}
 			defer screen.Close()
 
-			terminal := NewTerminal(screen, func(context.Context) (func(), error) { return func() {}, nil })
-			r := Resolver{Getenv: os.Getenv, Terminal: func() *Terminal { return terminal }}
+			terminal := NewMatchExecTerminal(screen, func(context.Context) (func(), error) { return func() {}, nil })
+			r := Resolver{Getenv: os.Getenv, Terminal: func() *MatchExecTerminal { return terminal }}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			var wg sync.WaitGroup
@@ -54,8 +54,8 @@ func TestMatchExecOfManyHostsAtTerminal(t *testing.T) {
 }
 
 func TestQuestionAtHiddenTerminalIsNoticed(t *testing.T) {
-	q := query{program: "/bin/sh", args: []string{"-c", "printf 'Code: ' >/dev/tty; read code </dev/tty"}}
-	if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errWaitsForUser) {
+	q := sshInvocation{program: "/bin/sh", args: []string{"-c", "printf 'Code: ' >/dev/tty; read code </dev/tty"}}
+	if _, _, err := q.run(t.Context(), time.Minute, runOnHiddenPTY); !errors.Is(err, errWaitsForUser) {
 		t.Errorf("got %v, want %v", err, errWaitsForUser)
 	}
 }
@@ -72,13 +72,13 @@ func TestHiddenProgramThatReportsProgressCanFinish(t *testing.T) {
 		{"mentions a URL", "", "signing at https://vault.invalid\n", inTime, false},
 		{"unfinished line", "", "renewing: ", inTime, false},
 		{"silent", "", "", 2 * queryTimeout, false},
-		{"prompt at terminal", "Code: ", "", minStallTime, true},
+		{"prompt at terminal", "Code: ", "", minRunBeforeOutput, true},
 		{"unusual prompt at terminal", "Code\r\n", "", queryTimeout, true},
 		{"prompt on stderr", "", "Code: ", queryTimeout, true},
 		{"login URL", "", "visit https://login.invalid\n", queryTimeout, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := waitsForUser(tt.screen, tt.stderr, tt.running); got != tt.want {
+			if got := seemsToWaitForUser(tt.screen, tt.stderr, tt.running); got != tt.want {
 				t.Errorf("got %v, want %v", got, tt.want)
 			}
 		})

@@ -23,13 +23,13 @@ const (
 
 // expander expands tokens and variables for one destination.
 type expander struct {
-	alias, hostName, userName, keyAlias string
-	port                                int
-	jump                                string // the last jump host, for %j
-	localUser, home, localHost          string
-	lookupEnv                           func(name string) (value string, set bool) // returns the value of an environment variable
-	// hasJumpToken is true if this ssh supports %j, as OpenSSH does since 9.6.
-	hasJumpToken bool
+	alias, hostName, remoteUser, hostKeyAlias string
+	port                                      int
+	lastJumpHost                              string // the last jump host, for %j
+	localUser, home, localHost                string
+	lookupEnv                                 func(name string) (value string, set bool) // returns the value of an environment variable
+	// supportsJumpToken is true if this ssh supports %j, as OpenSSH does since 9.6.
+	supportsJumpToken bool
 }
 
 func (p *expander) tokenValue(t byte) (string, bool) {
@@ -37,7 +37,7 @@ func (p *expander) tokenValue(t byte) (string, bool) {
 	case '%':
 		return "%", true
 	case 'C':
-		return p.connectionHash(p.hasJumpToken), true
+		return p.connectionHash(p.supportsJumpToken), true
 	case 'd':
 		return p.home, true
 	case 'h':
@@ -45,10 +45,10 @@ func (p *expander) tokenValue(t byte) (string, bool) {
 	case 'i':
 		return strconv.Itoa(os.Getuid()), true
 	case 'j':
-		return p.jump, p.hasJumpToken
+		return p.lastJumpHost, p.supportsJumpToken
 	case 'k':
-		if p.keyAlias != "" {
-			return p.keyAlias, true
+		if p.hostKeyAlias != "" {
+			return p.hostKeyAlias, true
 		}
 		return p.alias, true
 	case 'L':
@@ -61,7 +61,7 @@ func (p *expander) tokenValue(t byte) (string, bool) {
 	case 'p':
 		return strconv.Itoa(p.port), true
 	case 'r':
-		return p.userName, true
+		return p.remoteUser, true
 	case 'u':
 		return p.localUser, true
 	}
@@ -71,9 +71,9 @@ func (p *expander) tokenValue(t byte) (string, bool) {
 
 // connectionHash returns the value of %C.
 func (p *expander) connectionHash(withJump bool) string {
-	s := p.localHost + p.hostName + strconv.Itoa(p.port) + p.userName
+	s := p.localHost + p.hostName + strconv.Itoa(p.port) + p.remoteUser
 	if withJump {
-		s += p.jump
+		s += p.lastJumpHost
 	}
 	sum := sha1.Sum([]byte(s))
 	return hex.EncodeToString(sum[:])
@@ -123,7 +123,7 @@ func (p *expander) agentSocket(s string, expanded bool) (string, error) {
 	case isNone(s):
 		return "", nil
 	case strings.HasPrefix(s, "$") && !strings.HasPrefix(s, "${"):
-		if !isVariable(s[1:]) {
+		if !isValidEnvName(s[1:]) {
 			return "", expandError(s, "%s is not a valid variable name", s[1:])
 		}
 		return p.getenv(s[1:]), nil
@@ -139,12 +139,12 @@ func (p *expander) getenv(name string) string {
 	return v
 }
 
-// isVariable reports whether s is valid as the name of an environment variable.
-func isVariable(s string) bool {
-	return strings.TrimLeftFunc(s, isVariableRune) == "" && s != "" && (s[0] < '0' || s[0] > '9')
+// isValidEnvName reports whether s is valid as the name of an environment variable.
+func isValidEnvName(s string) bool {
+	return strings.TrimLeftFunc(s, isEnvNameRune) == "" && s != "" && (s[0] < '0' || s[0] > '9')
 }
 
-func isVariableRune(r rune) bool {
+func isEnvNameRune(r rune) bool {
 	letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
 	digit := r >= '0' && r <= '9'
 	return letter || digit || r == '_'
@@ -153,7 +153,7 @@ func isVariableRune(r rune) bool {
 // expandProxyCommand expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell
 // metacharacters are rejected, as in OpenSSH 9.6 and later.
 func (p *expander) expandProxyCommand(s string) (string, error) {
-	for _, v := range []string{p.hostName, p.alias, p.userName} {
+	for _, v := range []string{p.hostName, p.alias, p.remoteUser} {
 		if isShellUnsafe(v) {
 			return "", expandError(s, "%q contains shell metacharacters", v)
 		}

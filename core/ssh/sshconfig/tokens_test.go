@@ -9,8 +9,8 @@ import (
 
 func testExpander() *expander {
 	env := map[string]string{"HOME": "/env/home", "A": "~/%h", "SSH_AUTH_SOCK": "/run/agent"}
-	return &expander{alias: "box", hostName: "h.example", userName: "u", port: 2001, jump: "hop", localUser: "me", home: "/home/me",
-		localHost: "laptop.lan", lookupEnv: func(k string) (string, bool) { v, set := env[k]; return v, set }, hasJumpToken: true}
+	return &expander{alias: "box", hostName: "h.example", remoteUser: "u", port: 2001, lastJumpHost: "hop", localUser: "me", home: "/home/me",
+		localHost: "laptop.lan", lookupEnv: func(k string) (string, bool) { v, set := env[k]; return v, set }, supportsJumpToken: true}
 }
 
 func TestTokensAreExpanded(t *testing.T) {
@@ -48,7 +48,7 @@ func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	}
 
 	for _, bad := range []string{"a;b", "$(x)", "a b", "`x`", "-oX", "a'b", "x\n", `x\`} {
-		for _, field := range []*string{&p.hostName, &p.userName, &p.alias} {
+		for _, field := range []*string{&p.hostName, &p.remoteUser, &p.alias} {
 			old := *field
 			if *field = bad; isShellUnsafe(bad) {
 				if got, err := p.expandProxyCommand("relay %h"); err == nil {
@@ -87,7 +87,7 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	p.hasJumpToken = false
+	p.supportsJumpToken = false
 	without, err := p.expandPath("%C")
 	if err != nil || with == without {
 		t.Fatalf(`file("%%C"): got with %v, error %v; want with other than %v and no error`, with, err, without)
@@ -97,7 +97,7 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 		t.Errorf(`file("%%j"): got %v, want an error containing "9.6"`, err)
 	}
 
-	p.jump = ""
+	p.lastJumpHost = ""
 	if got := p.connectionHash(true); got != without {
 		t.Error("without a jump host, %C depends on jumpToken")
 	}
@@ -105,7 +105,7 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 
 func TestTokenSupportByVersionOfSSH(t *testing.T) {
 	base := "host host\nuser u\nhostname host\nport 22\n"
-	p := expander{localHost: localHost(), hostName: "host", userName: "u", port: 22, jump: placeholderJump}
+	p := expander{localHost: localHost(), hostName: "host", remoteUser: "u", port: 22, lastJumpHost: placeholderJump}
 	for what, c := range map[string]struct {
 		text             string
 		expands, jumping bool
@@ -116,7 +116,7 @@ func TestTokenSupportByVersionOfSSH(t *testing.T) {
 		"before 7.3":    {base, false, false},
 	} {
 		d := parseDefaults(c.text)
-		if d.expandsPaths != c.expands || d.hasJumpToken != c.jumping || d.dump.has("proxyjump") || d.dump.has("controlpath") || d.dump.has("identityagent") {
+		if d.sshExpandsPaths != c.expands || d.supportsJumpToken != c.jumping || d.dump.has("proxyjump") || d.dump.has("controlpath") || d.dump.has("identityagent") {
 			t.Errorf("%s: parseDefaults(c.text): got %+v, want this version's token support and none of the probe's settings", what, d)
 		}
 	}
@@ -126,9 +126,9 @@ func TestTokenSupportByVersionOfSSH(t *testing.T) {
 func TestTokensAgreeWithSSH(t *testing.T) {
 	needSSH(t)
 	r := Resolver{Getenv: os.Getenv}
-	c, err := r.Inspect(t.Context(), "box", Flags{
+	c, err := r.ResolveForDisplay(t.Context(), "box", Flags{
 		ConfigFile: "/dev/null",
-		Jump:       "one,u@two:7",
+		ProxyJump:  "one,u@two:7",
 		Options:    []string{"HostName=h.example", "User=ann", "Port=2001", "HostKeyAlias=k"},
 	})
 	if err != nil {
@@ -143,8 +143,8 @@ func TestTokensAgreeWithSSH(t *testing.T) {
 		switch {
 		case err != nil && xerr == nil:
 			t.Errorf("%s became %q, but ssh does not support it", token, got)
-		case err == nil && (xerr != nil || got != parseDump(string(out)).first("controlpath")):
-			t.Errorf("%s: %q, %v; ssh says %q", token, got, xerr, parseDump(string(out)).first("controlpath"))
+		case err == nil && (xerr != nil || got != parseDump(string(out)).firstValue("controlpath")):
+			t.Errorf("%s: %q, %v; ssh says %q", token, got, xerr, parseDump(string(out)).firstValue("controlpath"))
 		}
 	}
 }
@@ -171,7 +171,7 @@ func TestSplitFilesKeepsNamesWithSpaces(t *testing.T) {
 	for in, want := range map[string]string{
 		"/a /b": "/a|/b", "/a b /c": "/a b|/c", "none": "none", "a b": "a|b", "~/a %d/b ${X}/c": "~/a|%d/b|${X}/c", "/a  b": "/a  b", "": "",
 	} {
-		if got := strings.Join(splitFiles(in), "|"); got != want {
+		if got := strings.Join(splitFileList(in), "|"); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
@@ -227,7 +227,7 @@ func FuzzDump(f *testing.F) {
 			t.Fatal("a line was lost")
 		}
 
-		c, err := configOf("box", &answer{dump: d, defaults: parseDefaults(text)}, func(string) (string, bool) { return "x", true })
+		c, err := configFromResult("box", &queryResult{dump: d, defaults: parseDefaults(text)}, func(string) (string, bool) { return "x", true })
 		if err != nil {
 			return
 		}
@@ -235,7 +235,7 @@ func FuzzDump(f *testing.F) {
 			t.Fatalf("configOf: got %+v, want a valid port, host, user and timeout", c)
 		}
 
-		c.Document()
+		c.AsJSONObject()
 		c.IgnoredOptions()
 		if len(c.ExpandedLines()) != len(d.lines) {
 			t.Fatal("a field was lost")
@@ -247,7 +247,7 @@ func FuzzDefaults(f *testing.F) {
 	f.Add("user u\nuserknownhostsfile /h/.ssh/known_hosts /h/.ssh/known_hosts2\nidentityagent %\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		d := parseDefaults(text)
-		if h := homeFromKnownHosts(d.dump.first("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
+		if h := homeFromKnownHosts(d.dump.firstValue("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
 			t.Fatalf("homeOf: got %q, want nothing or an absolute path", h)
 		}
 		parseTrace(text)

@@ -10,7 +10,7 @@ type debugTrace struct {
 	version           string   // the version of ssh and its libraries
 	filesRead         []string // the configuration files that ssh read, including repeats
 	unmatchedIncludes []string // Include patterns that matched no file
-	ranExec           bool     // a Match exec ran a program
+	ranMatchExec      bool     // a Match exec ran a program
 	skippedExecs      int      // how many Match exec programs ssh skipped because other criteria did not match
 }
 
@@ -19,7 +19,7 @@ func parseTrace(stderr string) *debugTrace {
 	for line := range strings.Lines(stderr) {
 		line = strings.TrimRight(line, "\r\n")
 		text, debug := cutDebugPrefix(line)
-		if isVersion(text) {
+		if isSSHVersionLine(text) {
 			t.version = text
 			continue
 		}
@@ -28,16 +28,16 @@ func parseTrace(stderr string) *debugTrace {
 			continue
 		}
 		if name, ok := strings.CutPrefix(text, "Reading configuration data "); ok {
-			t.filesRead = append(t.filesRead, unvis(name))
+			t.filesRead = append(t.filesRead, decodeVisEscapes(name))
 		}
 
 		if _, pattern, ok := strings.Cut(text, ": include "); ok {
 			if pattern, ok = strings.CutSuffix(pattern, " matched no files"); ok {
-				t.unmatchedIncludes = append(t.unmatchedIncludes, unvis(pattern))
+				t.unmatchedIncludes = append(t.unmatchedIncludes, decodeVisEscapes(pattern))
 			}
 		}
 
-		t.ranExec = t.ranExec || strings.HasPrefix(text, "Executing command")
+		t.ranMatchExec = t.ranMatchExec || strings.HasPrefix(text, "Executing command")
 		if strings.Contains(text, ": skipped exec ") {
 			t.skippedExecs++
 		}
@@ -57,7 +57,7 @@ func cutDebugPrefix(line string) (text string, debug bool) {
 	return line, false
 }
 
-func isVersion(text string) bool {
+func isSSHVersionLine(text string) bool {
 	return strings.HasPrefix(text, "OpenSSH_") && strings.Contains(text, ", ")
 }
 
@@ -68,7 +68,7 @@ func problemLines(stderr string) []string {
 		line = strings.TrimSpace(line)
 		_, debug := cutDebugPrefix(line)
 		routine := strings.HasPrefix(line, "Pseudo-terminal will not be allocated") || strings.Contains(line, ": terminating, ")
-		if line == "" || debug || isVersion(line) || routine {
+		if line == "" || debug || isSSHVersionLine(line) || routine {
 			continue
 		}
 		lines = append(lines, line)
@@ -76,9 +76,9 @@ func problemLines(stderr string) []string {
 	return lines
 }
 
-// unvis decodes a file name that ssh encoded with vis(3). vis(3) writes a byte that is not
+// decodeVisEscapes decodes a file name that ssh encoded with vis(3). vis(3) writes a byte that is not
 // printable ASCII as a backslash and three octal digits, and a backslash as two backslashes.
-func unvis(s string) string {
+func decodeVisEscapes(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}

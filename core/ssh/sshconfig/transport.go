@@ -20,9 +20,9 @@ const (
 
 // Limits of a Transport.
 const (
-	maxTransportWord    = 32 // bytes of the name, and of an option's key
-	maxTransportValue   = 4096
-	maxTransportOptions = 32
+	maxTransportNameLen  = 32 // bytes of the name, and of an option's key
+	maxTransportValueLen = 4096
+	maxTransportOptions  = 32
 )
 
 // Transport is a transport plugin that the person has chosen, with its options.
@@ -52,13 +52,13 @@ func (t Transport) IsBuiltIn() bool {
 // Check returns an error if the name or an option is malformed. It does not know which plugins exist.
 func (t Transport) Check() error {
 	if !isTransportWord(t.Name) {
-		return fmt.Errorf("invalid transport name %q: use up to %d lower-case letters, digits and dashes", t.Name, maxTransportWord)
+		return fmt.Errorf("invalid transport name %q: use up to %d lower-case letters, digits and dashes", t.Name, maxTransportNameLen)
 	}
 	return checkTransportOptions(t.Options)
 }
 
 func isTransportWord(word string) bool {
-	return word != "" && len(word) <= maxTransportWord && word[0] != '-' && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+	return word != "" && len(word) <= maxTransportNameLen && word[0] != '-' && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
 func checkTransportOptions(options map[string]string) error {
@@ -68,10 +68,10 @@ func checkTransportOptions(options map[string]string) error {
 
 	for key, value := range options {
 		if !isTransportWord(key) {
-			return fmt.Errorf("invalid transport option key %q: use up to %d lower-case letters, digits and dashes", key, maxTransportWord)
+			return fmt.Errorf("invalid transport option key %q: use up to %d lower-case letters, digits and dashes", key, maxTransportNameLen)
 		}
-		if len(value) > maxTransportValue || printable.Line(value) != value {
-			return fmt.Errorf("the transport option %s contains control characters or is longer than %d bytes", key, maxTransportValue)
+		if len(value) > maxTransportValueLen || printable.Line(value) != value {
+			return fmt.Errorf("the transport option %s contains control characters or is longer than %d bytes", key, maxTransportValueLen)
 		}
 	}
 
@@ -153,9 +153,9 @@ func (c *Chain) TransportName() string {
 	return TransportDirect
 }
 
-// configuredTransport returns the transport of the first rule that matches the target. Otherwise it looks for the first
+// transportFromRules returns the transport of the first rule that matches the target. Otherwise it looks for the first
 // jump host, because a direct connection to that host would bypass its rule. The name is empty if no rule matches.
-func (r Resolver) configuredTransport(c *Chain) (Transport, error) {
+func (r Resolver) transportFromRules(c *Chain) (Transport, error) {
 	if r.TransportRules == nil {
 		return Transport{}, nil
 	}
@@ -176,15 +176,15 @@ func (r Resolver) configuredTransport(c *Chain) (Transport, error) {
 	return Transport{}, nil
 }
 
-// chooseTransport sets Config.Transport of every hop. The flags override a rule's options one by one. If they name
+// assignTransport sets Config.Transport of every hop. The flags override a rule's options one by one. If they name
 // another transport, the rule does not apply.
-func (r Resolver) chooseTransport(c *Chain, f Flags) error {
+func (r Resolver) assignTransport(c *Chain, f Flags) error {
 	typed, err := ParseTransportOptions(f.TransportOptions)
 	if err != nil {
 		return err
 	}
 
-	configured, err := r.configuredTransport(c)
+	configured, err := r.transportFromRules(c)
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (r Resolver) chooseTransport(c *Chain, f Flags) error {
 	}
 
 	for i := range c.Jumps {
-		c.Args[i] = append(c.Args[i], Flags{Transport: chosen.Name, TransportOptions: chosen.OptionPairs()}.Args()...)
+		c.TrustArgsByHop[i] = append(c.TrustArgsByHop[i], Flags{Transport: chosen.Name, TransportOptions: chosen.OptionPairs()}.Args()...)
 	}
 
 	return nil

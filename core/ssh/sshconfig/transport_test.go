@@ -29,7 +29,7 @@ func chainWithRules(t *testing.T, dest string, f Flags) (*Chain, error) {
 	}
 
 	r := Resolver{Getenv: func(string) string { return "" }, TransportRules: func() ([]TransportRule, error) { return rules, nil }}
-	return r.Chain(t.Context(), dest, f)
+	return r.ResolveChain(t.Context(), dest, f)
 }
 
 func TestChainChoosesTransport(t *testing.T) {

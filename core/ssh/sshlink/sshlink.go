@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// SudoMark precedes the service manager in a link that leads through sudo. Released programs reject a link without an
+// SudoServiceManagerPrefix precedes the service manager in a link that leads through sudo. Released programs reject a link without an
 // account and a state file with a new field, but store this value without using it. The mark so survives on their computers.
-const SudoMark = "sudo:"
+const SudoServiceManagerPrefix = "sudo:"
 
 // Link records a machine's SSH destination. Links are never sent to the plane.
 type Link struct {
-	Machine        string        `json:"machine"`
-	Name           string        `json:"name"` // the last known name of the machine
+	MachineID      string        `json:"machine"`
+	MachineName    string        `json:"name"` // the last known name of the machine
 	Host           string        `json:"host"` // the SSH destination, as the person typed it
 	SSHArgs        []string      `json:"ssh_args,omitempty"`
 	Account        string        `json:"account"`
@@ -25,18 +25,18 @@ type Link struct {
 	RuntimeDir     string        `json:"runtime_dir"`
 	Scope          string        `json:"scope"`
 	ServiceManager string        `json:"service_manager"`
-	Artifact       string        `json:"artifact"`       // content hash of the version last installed
+	ArtifactHash   string        `json:"artifact"`       // content hash of the version last installed
 	LastResult     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	LastResultAt   wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
+	LastResultAt   wire.TimeText `json:"at,omitempty"`   // when LastResult was recorded, in RFC 3339 format
 	Audience       string        `json:"audience,omitempty"`
 }
 
 // UsesSudo reports whether the link leads from the person's own account through sudo to root's agent.
-func (l Link) UsesSudo() bool { return strings.HasPrefix(l.ServiceManager, SudoMark) }
+func (l Link) UsesSudo() bool { return strings.HasPrefix(l.ServiceManager, SudoServiceManagerPrefix) }
 
 // WithSudo returns the link with the mark that UsesSudo reads.
 func (l Link) WithSudo() Link {
-	l.ServiceManager = SudoMark + l.ServiceManager
+	l.ServiceManager = SudoServiceManagerPrefix + l.ServiceManager
 	return l
 }
 
@@ -46,7 +46,7 @@ func (l Link) ResolveChain(ctx context.Context, resolver sshconfig.Resolver) (*s
 	if err != nil {
 		return nil, err
 	}
-	return resolver.Chain(ctx, l.Host, flags)
+	return resolver.ResolveChain(ctx, l.Host, flags)
 }
 
 // InstallationKey identifies the host and the data directory that a link points to.
@@ -54,10 +54,10 @@ func (l Link) InstallationKey() [3]string {
 	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
 }
 
-// UninstallArgs returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
+// UninstallCommand returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
 // therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
 // The command refuses a later agent on the same host.
-func (l Link) UninstallArgs() []string {
+func (l Link) UninstallCommand() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
 	if l.UsesSudo() {
 		args = append(args, "--sudo")
@@ -67,11 +67,11 @@ func (l Link) UninstallArgs() []string {
 		args[2] = "ssh://" + l.Host
 	}
 
-	if l.Machine == "" {
+	if l.MachineID == "" {
 		return args
 	}
 
-	return append(args, "--only-id", l.Machine)
+	return append(args, "--only-id", l.MachineID)
 }
 
 // DestinationArgs returns the host with its flags.

@@ -6,14 +6,14 @@
 //   - Account, UID, Home: the account that SSH authenticated.
 //   - DataHome: XDG_DATA_HOME in a login shell of that account, or empty.
 //   - OS: linux or darwin.
-//   - MachineID: the ID that the operating system gives the host. On linux it is the content of
+//   - OSMachineID: the ID that the operating system gives the host. On linux it is the content of
 //     /etc/machine-id or /var/lib/dbus/machine-id, or empty if neither exists. On darwin it is the
 //     IOPlatformUUID that `ioreg -rd1 -c IOPlatformExpertDevice` prints. Every Mac has one, so an empty ID
 //     means that ioreg failed, and Resolve returns an error.
 //   - HasRunUserDir: whether /run/user/UID is a directory that the account owns.
 //
-// In user scope, the data directory's name is a digest of the MachineID, so that two hosts that share a
-// home directory over NFS have separate installations. A Survey finds the directory after the MachineID
+// In user scope, the data directory's name is a digest of the OSMachineID, so that two hosts that share a
+// home directory over NFS have separate installations. A Survey finds the directory after the OSMachineID
 // has changed. The package accesses no files.
 package agentpath
 
@@ -41,7 +41,7 @@ type Facts struct {
 	UID             int
 	Home            string
 	DataHome        string
-	MachineID       string
+	OSMachineID     string
 	HasRunUserDir   bool
 	ExistingDataDir string // user scope only: an existing data directory found by a Survey, or ""
 }
@@ -57,60 +57,60 @@ type Dirs struct {
 // including the final NUL.
 const MaxRuntimeDirLen = 103 - len("/s_0123456789.sock")
 
-// SharedRuntimePrefix is the path prefix for fallback runtime directories, which are used when all private locations
+// TmpRuntimeDirPrefix is the path prefix for fallback runtime directories, which are used when all private locations
 // are too long for socket paths. Because /tmp is shared, another account may create the directory first.
-const SharedRuntimePrefix = "/tmp/fleet-agent-"
+const TmpRuntimeDirPrefix = "/tmp/fleet-agent-"
 
 // RootDataDir is the data directory of root's agent in system scope. fleet uses no other directory through sudo.
 const RootDataDir = "/var/lib/fleet-agent/root"
 
 // Names of the files and subdirectories in the data directory.
 const (
-	ServiceFile        = "service.json"
-	InstallationFile   = "installation"
-	SignersFile        = "signers"         // the keys whose signed statements the machine accepts
-	OrderSignersFile   = "order-signers"   // the keys that can sign only orders
-	LimitedSignersFile = "limited-signers" // the keys that can sign only what their limits allow
-	TeamListFile       = "team-list"       // the number of the team's list that the signers follow
-	TeamChainFile      = "team-chain"      // the signed lists of the team, and the keys that its members have added
-	TeamStagedFile     = "team-staged"     // later lists of the team, which are not in force yet
-	RemovedSignersFile = "removed-signers" // when keys were removed, so that an older order cannot add them again
-	LogRequestFile     = "log-request"     // the last log request that agentd answered
-	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them
-	OrdersNoteFile     = "orders.note"     // the public key of the journal, which shows when the journal was replaced
-	OneTimeKeyFile     = "one-time-key"    // opens the orders that a team has sent before the machine joined
-	SigningKeyFile     = "signing-key"     // the secret of the key with which the machine signs what it says
-	LoginFile          = "login.json"      // the environment, umask and resource limits with which orders run
-	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
-	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
-	BootsFile          = "boots"           // how many boots the directory has seen, and the ID of the last one
-	UnattendedFile     = "unattended"      // the ID of the last boot that started the agent without a user
-	LatchFile          = "latch"
-	DrainFile          = "drain"        // while this file exists, the machine starts no new sessions
-	ServiceDir         = "service"      // the scripts and state of some service managers
-	ReserveDir         = "disk-reserve" // space for the records of repairs and removals of keys
-	SessionsDir        = "sessions"
-	WorkspacesDir      = "workspaces"
-	VersionsDir        = "versions"
-	CurrentLink        = "current"
-	PreviousLink       = "previous" // symlink to the version that a rollback returns to
-	LockFile           = "lock"
-	LogDir             = "log"
-	LogFile            = "log/agentd.log"
-	ServiceLogFile     = "log/service.log" // the agent's output, if the service manager keeps no log
-	FactsFile          = "facts.json"      // what agentd tells its probes
-	FactsDir           = "facts.d"         // files with K=V lines, which the machine reports to the plane
-	ChecksDir          = "checks.d"        // the machine's own health checks
-	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
-	ReleasesFile       = "releases.json"   // the machine's version of each release
-	ReleaseChecksDir   = "release-checks"  // the scripts that verify these versions
-	ReleaseFilesDir    = "release-files"   // the archives of the current and previous versions
-	SkippedVersionFile = "held"            // names a failed or rolled-back version, which automatic updates skip
-	GuardFile          = "guard"           // the script that the service runs around agentd; see package crashguard
-	NoRelaysFile       = "no-meetings"     // while this file exists, the machine refuses relays
-	ActivityFile       = "activity.jsonl"  // who has done what; see package activitylog
-	SudoFile           = "through-sudo"    // people come through sudo, so the team's keys stay out of root's authorized_keys
-	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one
+	ServiceFile            = "service.json"
+	InstallationFile       = "installation"
+	SignersFile            = "signers"         // the keys whose signed statements the machine accepts
+	OrderSignersFile       = "order-signers"   // the keys that can sign only orders
+	LimitedSignersFile     = "limited-signers" // the keys that can sign only what their limits allow
+	TeamListNumberFile     = "team-list"       // the number of the team's list that the signers follow
+	TeamChainFile          = "team-chain"      // the signed lists of the team, and the keys that its members have added
+	StagedTeamListsFile    = "team-staged"     // later lists of the team, which are not in force yet
+	RemovedSignersFile     = "removed-signers" // when keys were removed, so that an older order cannot add them again
+	LastLogRequestFile     = "log-request"     // the last log request that agentd answered
+	OrderJournalFile       = "orders"          // the journal of orders, which also contains the private key that decrypts them
+	JournalPublicKeyFile   = "orders.note"     // the public key of the journal, which shows when the journal was replaced
+	OneTimeKeyFile         = "one-time-key"    // opens the orders that a team has sent before the machine joined
+	SigningKeyFile         = "signing-key"     // the secret of the key with which the machine signs what it says
+	LoginEnvFile           = "login.json"      // the environment, umask and resource limits with which orders run
+	GroupsFile             = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
+	RestartingFile         = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
+	BootCountFile          = "boots"           // how many boots the directory has seen, and the ID of the last one
+	LastUnattendedBootFile = "unattended"      // the ID of the last boot that started the agent without a user
+	StopLatchFile          = "latch"
+	DrainFile              = "drain"        // while this file exists, the machine starts no new sessions
+	ServiceDir             = "service"      // the scripts and state of some service managers
+	DiskReserveDir         = "disk-reserve" // space for the records of repairs and removals of keys
+	SessionsDir            = "sessions"
+	WorkspacesDir          = "workspaces"
+	VersionsDir            = "versions"
+	CurrentLink            = "current"
+	PreviousLink           = "previous" // symlink to the version that a rollback returns to
+	LockFile               = "lock"
+	LogDir                 = "log"
+	LogFile                = "log/agentd.log"
+	ServiceLogFile         = "log/service.log" // the agent's output, if the service manager keeps no log
+	ProbeFactsFile         = "facts.json"      // what agentd tells its probes
+	FactsDir               = "facts.d"         // files with K=V lines, which the machine reports to the plane
+	HealthChecksDir        = "checks.d"        // the machine's own health checks
+	FailingChecksFile      = "failing-checks"  // the names of the health checks that have a warning
+	ReleasesFile           = "releases.json"   // the machine's version of each release
+	ReleaseChecksDir       = "release-checks"  // the scripts that verify these versions
+	ReleaseFilesDir        = "release-files"   // the archives of the current and previous versions
+	SkippedVersionFile     = "held"            // names a failed or rolled-back version, which automatic updates skip
+	CrashGuardFile         = "guard"           // the script that the service runs around agentd; see package crashguard
+	NoRelaysFile           = "no-meetings"     // while this file exists, the machine refuses relays
+	ActivityFile           = "activity.jsonl"  // who has done what; see package activitylog
+	SudoAccessMarkerFile   = "through-sudo"    // people come through sudo, so the team's keys stay out of root's authorized_keys
+	ListenAddressFile      = "listen"          // the loopback address of the agent's API, if it has one
 )
 
 // Names of the files in the runtime directory.
@@ -139,7 +139,7 @@ func Resolve(f Facts) (Dirs, error) {
 		return Dirs{}, fmt.Errorf("the scope must be user or system, not %q", f.Scope)
 	}
 
-	if f.OS == "darwin" && strings.TrimSpace(f.MachineID) == "" {
+	if f.OS == "darwin" && strings.TrimSpace(f.OSMachineID) == "" {
 		return Dirs{}, errors.New("cannot resolve data directory: ioreg does not report the UUID of the Mac (IOPlatformUUID)")
 	}
 
@@ -151,29 +151,29 @@ func Resolve(f Facts) (Dirs, error) {
 		base = path.Join(f.Home, ".local/share")
 	}
 
-	d := Dirs{Data: path.Join(base, "fleet-agent", MachineDigest(f.MachineID))}
+	d := Dirs{Data: path.Join(base, "fleet-agent", OSMachineIDDigest(f.OSMachineID))}
 	if f.ExistingDataDir != "" {
 		d.Data = f.ExistingDataDir
 	}
 
-	return userDirs(d, f), nil
+	return withUserRuntimeDir(d, f), nil
 }
 
 // WithoutUserManager returns the directories for a user-scope agent that runs outside systemd's user manager. Such
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
-func (d Dirs) WithoutUserManager(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
+func (d Dirs) WithoutUserManager(uid int) Dirs { return withUserRuntimeDir(d, Facts{UID: uid}) }
 
-// FallbackDir returns the directory to write files to when the data directory is full or read-only. Normally this is the
-// runtime directory. If the runtime directory is inside the data directory, FallbackDir returns a path in /dev/shm or
+// FallbackWriteDir returns the directory to write files to when the data directory is full or read-only. Normally this is the
+// runtime directory. If the runtime directory is inside the data directory, FallbackWriteDir returns a path in /dev/shm or
 // /tmp instead. Another account may have created that path first, so callers must check its owner.
-func (d Dirs) FallbackDir(goos string) string {
+func (d Dirs) FallbackWriteDir(goos string) string {
 	switch {
 	case d.Runtime != d.Data+"/run":
 		return d.Runtime
 	case goos == "linux":
 		return "/dev/shm/fleet-agent-" + d.shortID() // not /tmp, which in a container shares the home directory's disk
 	}
-	return SharedRuntimePrefix + d.shortID()
+	return TmpRuntimeDirPrefix + d.shortID()
 }
 
 // shortID returns a few characters that distinguish the installation from others on its host.
@@ -182,8 +182,8 @@ func (d Dirs) shortID() string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// userDirs fills in d.Runtime for a user-scope installation.
-func userDirs(d Dirs, f Facts) Dirs {
+// withUserRuntimeDir fills in d.Runtime for a user-scope installation.
+func withUserRuntimeDir(d Dirs, f Facts) Dirs {
 	short := d.shortID()
 	switch {
 	case f.HasRunUserDir:
@@ -191,14 +191,14 @@ func userDirs(d Dirs, f Facts) Dirs {
 	case len(d.Data)+len("/run") <= MaxRuntimeDirLen:
 		d.Runtime = d.Data + "/run"
 	default:
-		d.Runtime = fmt.Sprintf("%s%d-%s", SharedRuntimePrefix, f.UID, short)
+		d.Runtime = fmt.Sprintf("%s%d-%s", TmpRuntimeDirPrefix, f.UID, short)
 	}
 	return d
 }
 
-// MachineDigest hashes the trimmed OS machine ID with SHA-256 and returns the first 16 hexadecimal digits. If there
+// OSMachineIDDigest hashes the trimmed OS machine ID with SHA-256 and returns the first 16 hexadecimal digits. If there
 // is no ID, it returns "local".
-func MachineDigest(machineID string) string {
+func OSMachineIDDigest(machineID string) string {
 	id := strings.TrimSpace(machineID)
 	if id == "" || id == "uninitialized" {
 		return "local"

@@ -9,12 +9,12 @@ func TestResolveNeedsMachineIDOnDarwin(t *testing.T) {
 		t.Errorf("a Mac without an ID got %s", d.Data)
 	}
 
-	f.MachineID = "4C4C4544-0000-1010-8080-B7C04F4E4D32"
+	f.OSMachineID = "4C4C4544-0000-1010-8080-B7C04F4E4D32"
 	if _, err := Resolve(f); err != nil {
 		t.Error(err)
 	}
 
-	f.OS, f.MachineID = "linux", ""
+	f.OS, f.OSMachineID = "linux", ""
 	if d, err := Resolve(f); err != nil || d.Data != "/Users/dana/.local/share/fleet-agent/local" {
 		t.Errorf(`Resolve: got %+v, error %v; want Data = "/Users/dana/.local/share/fleet-agent/local" and no error`, d, err)
 	}

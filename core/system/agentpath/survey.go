@@ -14,23 +14,23 @@ import (
 //
 // One case is ambiguous: the home is on a local disk, and its only installation is idle. A second host that
 // mounts this disk then looks like the first host after a change of ID and name. In that case the agent is
-// allowed to start (Survey.RunningDataDir), but the installer does not adopt the directory without more evidence
+// allowed to start (Survey.RunnableDataDir), but the installer does not adopt the directory without more evidence
 // (Survey.DataDirOf).
 
 // These files exist only in a user-scope data directory.
 const (
-	HostFile   = "host"   // records which host last ran the agent
-	SharedFile = "shared" // exists if another host has used this home directory
+	LastHostFile         = "host"   // records which host last ran the agent
+	SharedHomeMarkerFile = "shared" // exists if another host has used this home directory
 )
 
 // Host identifies one of the hosts that share a home directory.
 type Host struct {
-	MachineDigest string // the result of MachineDigest
-	Name          string
+	OSMachineIDDigest string // the result of OSMachineIDDigest
+	Name              string
 }
 
-// FileContent formats h for storage in HostFile.
-func (h Host) FileContent() []byte { return []byte(h.MachineDigest + " " + h.Name + "\n") }
+// FileContent formats h for storage in LastHostFile.
+func (h Host) FileContent() []byte { return []byte(h.OSMachineIDDigest + " " + h.Name + "\n") }
 
 // IsPerHostDir reports whether the path looks like a user-scope data directory, as computed by Resolve.
 func IsPerHostDir(data string) bool {
@@ -41,8 +41,8 @@ func IsPerHostDir(data string) bool {
 
 // SurveyScript lists installations without changing anything. $1 is the data directory that Resolve computes. The
 // script examines every directory in its arguments. If $1 holds no installation, it also examines the siblings of $1.
-// For each installation, it prints four NUL-terminated fields: the directory, the host's digest from HostFile, the
-// host's name from HostFile, and a list of flags such as "locked". The flag "here" means that a process on this host
+// For each installation, it prints four NUL-terminated fields: the directory, the host's digest from LastHostFile, the
+// host's name from LastHostFile, and a list of flags such as "locked". The flag "here" means that a process on this host
 // holds the lock. It relies on /proc/locks, which lists only this host's processes.
 const SurveyScript = `
 if [ -e "$1/installation" ]; then found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
@@ -64,16 +64,16 @@ for d; do
   printf '%s\000' "$d" "$id" "$name" "$seen"
 done`
 
-// UnitDataFunc defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
+// UnitDataDirShellFunc defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
 // data directory.
-const UnitDataFunc = `
-unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + LatchFile + `$|\1|p' "$1"; }
+const UnitDataDirShellFunc = `
+unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + StopLatchFile + `$|\1|p' "$1"; }
 `
 
 // HomeSurveyScript is SurveyScript with the home directory as an additional first argument. It also finds an
 // installation that was made with a different XDG_DATA_HOME, by checking the default location and the
 // account's systemd units.
-const HomeSurveyScript = UnitDataFunc + `
+const HomeSurveyScript = UnitDataDirShellFunc + `
 home=$1
 shift
 [ -e "$1/installation" ] || for d in "$home"/.local/share/fleet-agent/* "$home"/.config/systemd/user/fleet-agent*.service; do
@@ -81,18 +81,18 @@ shift
   [ ! -O "$d/installation" ] || [ "${d%/*}" -ef "${1%/*}" ] || set -- "$@" "$d"
 done` + SurveyScript
 
-// Candidate is an installation found in a home directory. It may belong to this host or to another one.
-type Candidate struct {
-	DataDir       string
-	LastHost      Host // the host that last ran the agent; empty if the agent is too old to record it
-	HasSharedFile bool // SharedFile exists
-	OnNetworkFS   bool // the directory is on a network file system
-	RunsHere      bool // the agent runs on this host
-	RunsElsewhere bool // the agent runs on another host
+// FoundInstallation is an installation found in a home directory. It may belong to this host or to another one.
+type FoundInstallation struct {
+	DataDir             string
+	LastHost            Host // the host that last ran the agent; empty if the agent is too old to record it
+	HasSharedHomeMarker bool // SharedHomeMarkerFile exists
+	OnNetworkFS         bool // the directory is on a network file system
+	RunsHere            bool // the agent runs on this host
+	RunsElsewhere       bool // the agent runs on another host
 }
 
 // Survey lists the installations found in a home directory.
-type Survey []Candidate
+type Survey []FoundInstallation
 
 // maxCandidates limits the number of installations in a Survey.
 const maxCandidates = 10_000
@@ -107,7 +107,7 @@ func ParseSurvey(out string) (s Survey) {
 		}
 		listed[f[0]] = true
 		seen := func(word string) bool { return slices.Contains(strings.Fields(f[3]), word) }
-		s = append(s, Candidate{DataDir: f[0], LastHost: Host{f[1], f[2]}, HasSharedFile: seen("shared"), OnNetworkFS: seen("network"),
+		s = append(s, FoundInstallation{DataDir: f[0], LastHost: Host{f[1], f[2]}, HasSharedHomeMarker: seen("shared"), OnNetworkFS: seen("network"),
 			RunsHere: seen("here"), RunsElsewhere: seen("locked") && !seen("here")})
 	}
 	return s
@@ -118,18 +118,20 @@ func ParseSurvey(out string) (s Survey) {
 // weakest, and uses the first rule that matches exactly one installation.
 func (s Survey) DataDirOf(h Host, linked ...string) string {
 	named := h.Name != "" && !strings.HasPrefix(h.Name, "localhost")
-	for _, fits := range []func(Candidate) bool{
-		func(c Candidate) bool { return path.Base(c.DataDir) == h.MachineDigest },
-		func(c Candidate) bool { return c.LastHost.MachineDigest == h.MachineDigest },
-		func(c Candidate) bool { return named && c.LastHost.Name == h.Name && !c.RunsElsewhere },
+	for _, fits := range []func(FoundInstallation) bool{
+		func(c FoundInstallation) bool { return path.Base(c.DataDir) == h.OSMachineIDDigest },
+		func(c FoundInstallation) bool { return c.LastHost.OSMachineIDDigest == h.OSMachineIDDigest },
+		func(c FoundInstallation) bool { return named && c.LastHost.Name == h.Name && !c.RunsElsewhere },
 		// The last two rules are unreliable if the home directory is shared: old agentd versions start on
 		// every host that mounts it, and one SSH destination can lead to several such hosts.
-		func(c Candidate) bool { return c.RunsHere && len(s) == 1 && !c.HasSharedFile && !c.OnNetworkFS },
-		func(c Candidate) bool {
-			return slices.Contains(linked, c.DataDir) && len(s) == 1 && !c.HasSharedFile && !c.RunsElsewhere
+		func(c FoundInstallation) bool {
+			return c.RunsHere && len(s) == 1 && !c.HasSharedHomeMarker && !c.OnNetworkFS
+		},
+		func(c FoundInstallation) bool {
+			return slices.Contains(linked, c.DataDir) && len(s) == 1 && !c.HasSharedHomeMarker && !c.RunsElsewhere
 		},
 	} {
-		if fit := slices.DeleteFunc(slices.Clone(s), func(c Candidate) bool { return !fits(c) }); len(fit) == 1 {
+		if fit := slices.DeleteFunc(slices.Clone(s), func(c FoundInstallation) bool { return !fits(c) }); len(fit) == 1 {
 			return fit[0].DataDir
 		}
 	}
@@ -137,18 +139,18 @@ func (s Survey) DataDirOf(h Host, linked ...string) string {
 	return ""
 }
 
-// RunningDataDir returns the data directory from which host h may run an agent, or "" if there is none.
-func (s Survey) RunningDataDir(h Host) string {
-	if len(s) == 1 && !s[0].HasSharedFile && !s[0].OnNetworkFS && !s[0].RunsElsewhere {
+// RunnableDataDir returns the data directory from which host h may run an agent, or "" if there is none.
+func (s Survey) RunnableDataDir(h Host) string {
+	if len(s) == 1 && !s[0].HasSharedHomeMarker && !s[0].OnNetworkFS && !s[0].RunsElsewhere {
 		return s[0].DataDir
 	}
 	return s.DataDirOf(h)
 }
 
-// ConflictingHost returns the name of another host that is running the agent from `data`, or "". It is needed because DataDirOf
-// cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, ConflictingHost returns "" even if the
+// OtherHostRunning returns the name of another host that is running the agent from `data`, or "". It is needed because DataDirOf
+// cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, OtherHostRunning returns "" even if the
 // directory is locked, because a file server can keep the lock after h has crashed.
-func (s Survey) ConflictingHost(h Host, data string) string {
+func (s Survey) OtherHostRunning(h Host, data string) string {
 	for _, c := range s {
 		if c.DataDir == data && c.RunsElsewhere && c.LastHost.Name != h.Name {
 			return c.LastHost.Name
@@ -159,5 +161,5 @@ func (s Survey) ConflictingHost(h Host, data string) string {
 
 // HasDataDir reports whether the given directory holds an installation.
 func (s Survey) HasDataDir(data string) bool {
-	return slices.ContainsFunc(s, func(c Candidate) bool { return c.DataDir == data })
+	return slices.ContainsFunc(s, func(c FoundInstallation) bool { return c.DataDir == data })
 }

@@ -19,9 +19,9 @@ func TestSurveyFindsInstallationOfHost(t *testing.T) {
 		"old agent has strayed on NFS":  {Survey{{DataDir: a, RunsHere: true, OnNetworkFS: true}}, "", "", ""},
 		"new ID and name":               {Survey{{DataDir: a}}, "", "", a},
 		"new ID and name, linked":       {Survey{{DataDir: a}}, a, a, a},
-		"the other host is off":         {Survey{{DataDir: a, HasSharedFile: true}}, a, "", ""},
+		"the other host is off":         {Survey{{DataDir: a, HasSharedHomeMarker: true}}, a, "", ""},
 	} {
-		if own, runs := x.survey.DataDirOf(me, x.linked), x.survey.RunningDataDir(me); own != x.own || runs != x.runs {
+		if own, runs := x.survey.DataDirOf(me, x.linked), x.survey.RunnableDataDir(me); own != x.own || runs != x.runs {
 			t.Errorf("%s: own %q and runs %q, want %q and %q", name, own, runs, x.own, x.runs)
 		}
 	}

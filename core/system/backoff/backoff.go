@@ -20,20 +20,20 @@ func Doubled(first time.Duration, n int, limit time.Duration) time.Duration {
 type Delays struct {
 	First, Limit time.Duration
 
-	attempts int
+	doublings int
 }
 
 // Next returns the next delay of the series.
 func (d *Delays) Next() time.Duration {
-	delay := Doubled(d.First, d.attempts, d.Limit)
+	delay := Doubled(d.First, d.doublings, d.Limit)
 	if delay < d.Limit {
-		d.attempts++
+		d.doublings++
 	}
 	return delay
 }
 
 // Reset starts the series again.
-func (d *Delays) Reset() { d.attempts = 0 }
+func (d *Delays) Reset() { d.doublings = 0 }
 
 // Wait sleeps for the next delay. It returns the context's error if the context ends first.
 func (d *Delays) Wait(ctx context.Context) error {

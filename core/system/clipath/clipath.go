@@ -16,9 +16,9 @@ import (
 // empty except in tests, which must not find what is installed on the computer (see contrib/test/programs).
 var SystemRoot string
 
-// ProgramDirs returns the directories to search for fleet's helper programs and artifacts, in order. The search
+// HelperSearchDirs returns the directories to search for fleet's helper programs and artifacts, in order. The search
 // starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
-func ProgramDirs(exe string) []string {
+func HelperSearchDirs(exe string) []string {
 	own := path.Dir(resolveSymlinks(exe))
 	dirs := []string{own}
 	if path.Base(own) == "bin" {
@@ -32,11 +32,11 @@ func ProgramDirs(exe string) []string {
 	return dirs
 }
 
-// FindProgram looks for one of fleet's helper programs in ProgramDirs. If the program is missing, "searched" lists the
+// FindHelperProgram looks for one of fleet's helper programs in HelperSearchDirs. If the program is missing, "searched" lists the
 // directories for use in an error message.
-func FindProgram(exe, name string) (program string, found bool, searched string) {
-	for i, dir := range ProgramDirs(exe) {
-		if program = path.Join(dir, name); BuildID(program) != 0 {
+func FindHelperProgram(exe, name string) (program string, found bool, searched string) {
+	for i, dir := range HelperSearchDirs(exe) {
+		if program = path.Join(dir, name); ModTimeBuildID(program) != 0 {
 			return program, true, ""
 		}
 		if i > 0 {
@@ -47,9 +47,9 @@ func FindProgram(exe, name string) (program string, found bool, searched string)
 	return "", false, searched
 }
 
-// BuildID returns a number that identifies the build of a program: the time at which its file was
-// last modified, in Unix nanoseconds. BuildID returns 0 if the program does not exist.
-func BuildID(program string) int64 {
+// ModTimeBuildID returns a number that identifies the build of a program: the time at which its file was
+// last modified, in Unix nanoseconds. ModTimeBuildID returns 0 if the program does not exist.
+func ModTimeBuildID(program string) int64 {
 	st, err := os.Stat(program)
 	if err != nil || !st.Mode().IsRegular() || st.Mode().Perm()&0o111 == 0 {
 		return 0
@@ -82,15 +82,15 @@ func MuxSocket(getenv func(string) string, dir, program string) string {
 func SocketDir(getenv func(string) string, uid int) string {
 	id := strconv.Itoa(uid)
 	for _, base := range []string{getenv("XDG_RUNTIME_DIR"), "/run/user/" + id} {
-		if path.IsAbs(base) && IsPrivate(base, uid) {
+		if path.IsAbs(base) && IsPrivateDir(base, uid) {
 			return path.Join(base, "fleet")
 		}
 	}
 	return "/tmp/fleet-" + id
 }
 
-// IsPrivate reports whether dir is a directory that belongs to uid and that nobody else can enter.
-func IsPrivate(dir string, uid int) bool {
+// IsPrivateDir reports whether dir is a directory that belongs to uid and that nobody else can enter.
+func IsPrivateDir(dir string, uid int) bool {
 	st, err := os.Lstat(dir)
 	if err != nil || !st.IsDir() || st.Mode().Perm()&0o077 != 0 {
 		return false

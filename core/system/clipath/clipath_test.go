@@ -42,7 +42,7 @@ func TestSocketDependsOnSettings(t *testing.T) {
 
 func TestProgramDirsEndWithSystemDirs(t *testing.T) {
 	want := "/nonexistent/bin /nonexistent/lib/fleet /usr/lib/fleet /usr/libexec/fleet"
-	if got := strings.Join(ProgramDirs("/nonexistent/bin/fleet"), " "); got != want {
+	if got := strings.Join(HelperSearchDirs("/nonexistent/bin/fleet"), " "); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -31,19 +31,19 @@ func fromStat(st *unix.Statfs_t) Disk {
 	}
 }
 
-// saturatingProduct saturates, because some network file systems report the largest number to mean "unlimited". The result
+// saturatingProduct caps its result, because some network file systems report the largest number to mean "unlimited". The result
 // leaves room for sums.
 func saturatingProduct(count, size uint64) int64 {
 	const most = math.MaxInt64 / 4
 	return int64(min(count, most/max(size, 1)) * size)
 }
 
-// HasFewerBytes reports whether fewer than n bytes are known to be free.
-func (d Disk) HasFewerBytes(n int64) bool { return d.TotalBytes > 0 && d.FreeBytes < n }
+// FreeBytesBelow reports whether fewer than n bytes are known to be free.
+func (d Disk) FreeBytesBelow(n int64) bool { return d.TotalBytes > 0 && d.FreeBytes < n }
 
-// HasFewerInodes reports whether fewer than n inodes are known to be free.
-func (d Disk) HasFewerInodes(n int64) bool { return d.TotalInodes > 0 && d.FreeInodes < n }
+// FreeInodesBelow reports whether fewer than n inodes are known to be free.
+func (d Disk) FreeInodesBelow(n int64) bool { return d.TotalInodes > 0 && d.FreeInodes < n }
 
 // IsLowOnInodes reports whether a server should warn. It compares with the total, because a disk that was formatted
 // for large files has few inodes even when it is empty.
-func (d Disk) IsLowOnInodes() bool { return d.HasFewerInodes(min(d.TotalInodes/5, 200_000)) }
+func (d Disk) IsLowOnInodes() bool { return d.FreeInodesBelow(min(d.TotalInodes/5, 200_000)) }

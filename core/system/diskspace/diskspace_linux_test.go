@@ -23,7 +23,7 @@ func TestFileSystemsAreMeasuredInTheirOwnUnits(t *testing.T) {
 		{"unlimited", unix.Statfs_t{Frsize: 4096, Blocks: math.MaxUint64, Bavail: math.MaxUint64, Files: 9, Ffree: math.MaxUint64}, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if d := fromStat(&c.stat); d.HasFewerBytes(1<<20) != c.fewBytes || d.IsLowOnInodes() != c.fewInodes {
+			if d := fromStat(&c.stat); d.FreeBytesBelow(1<<20) != c.fewBytes || d.IsLowOnInodes() != c.fewInodes {
 				t.Errorf("got %+v, want few bytes %t and few inodes %t", d, c.fewBytes, c.fewInodes)
 			}
 		})

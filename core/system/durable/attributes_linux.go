@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CopyAttributes copies a file's extended attributes (access control lists, labels and user attributes) to
+// CopyXattrs copies a file's extended attributes (access control lists, labels and user attributes) to
 // the file that will replace it. It skips attributes that the account is not allowed to set or that the
 // file system does not support.
-func CopyAttributes(from, to *os.File) {
+func CopyXattrs(from, to *os.File) {
 	names := make([]byte, 64<<10) // XATTR_LIST_MAX
 	n, err := unix.Flistxattr(int(from.Fd()), names)
 	if err != nil {

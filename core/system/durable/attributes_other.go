@@ -4,8 +4,8 @@ package durable
 
 import "os"
 
-// CopyAttributes does nothing on this system.
-func CopyAttributes(_, _ *os.File) {}
+// CopyXattrs does nothing on this system.
+func CopyXattrs(_, _ *os.File) {}
 
-// SetSELinuxLabel does nothing on this system.
-func SetSELinuxLabel(_, _ *os.File, _ string) {}
+// SetDefaultSELinuxLabel does nothing on this system.
+func SetDefaultSELinuxLabel(_, _ *os.File, _ string) {}

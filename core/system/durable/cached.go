@@ -6,12 +6,12 @@ import (
 	"syscall"
 )
 
-// Cached reads a state file as ReadJSON does, and parses it again only after it has changed. The zero value is ready to
+// CachedJSON reads a state file as ReadJSON does, and parses it again only after it has changed. The zero value is ready to
 // use, and is safe for concurrent use.
 //
 // fleet replaces a state file by renaming, which gives it another inode. Cached keeps the file that it has parsed open,
 // so that no later version can get the same inode number. The size and the time reveal an edit in place.
-type Cached[T any] struct {
+type CachedJSON[T any] struct {
 	mu       sync.Mutex
 	openFile *os.File // closed by the next read of another version, or by the garbage collector
 	info     os.FileInfo
@@ -19,10 +19,10 @@ type Cached[T any] struct {
 }
 
 // Read returns the content of the file. Callers share the result, and must not change it.
-func (c *Cached[T]) Read(path string) (T, error) { return c.ReadAndPrepare(path, func(*T) {}) }
+func (c *CachedJSON[T]) Read(path string) (T, error) { return c.ReadAndPrepare(path, func(*T) {}) }
 
 // ReadAndPrepare is like Read, and calls prepare() once for each version of the file that it parses.
-func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
+func (c *CachedJSON[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

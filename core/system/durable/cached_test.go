@@ -9,7 +9,7 @@ import (
 
 func TestCachedParsesOnlyAfterChange(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.json")
-	var cached Cached[*int]
+	var cached CachedJSON[*int]
 	read := func() *int {
 		t.Helper()
 		value, err := cached.Read(path)

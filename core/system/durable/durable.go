@@ -34,18 +34,18 @@ const tempMark = ".fleet-tmp-"
 // WriteFile replaces the content of the file at path, or creates it. It sets the mode before
 // it writes the first byte. The umask does not apply.
 func WriteFile(path string, data []byte, mode fs.FileMode) error {
-	return write(path, data, mode, func(tmp string) error { return os.Rename(tmp, path) })
+	return writeWithRetries(path, data, mode, func(tmp string) error { return os.Rename(tmp, path) })
 }
 
-// CreateFile is like WriteFile, but never replaces a file. If the name exists, it changes
+// WriteNewFile is like WriteFile, but never replaces a file. If the name exists, it changes
 // nothing and returns an error that matches fs.ErrExist. If two processes create the same
-// file at the same time, exactly one succeeds. See RenameNew for file systems without hard links.
-func CreateFile(path string, data []byte, mode fs.FileMode) error {
-	return write(path, data, mode, func(tmp string) error { return RenameNew(tmp, path) })
+// file at the same time, exactly one succeeds. See RenameNoReplace for file systems without hard links.
+func WriteNewFile(path string, data []byte, mode fs.FileMode) error {
+	return writeWithRetries(path, data, mode, func(tmp string) error { return RenameNoReplace(tmp, path) })
 }
 
-// write calls writeOnce up to three times, because a RemoveTempFiles in another process can delete the temporary file.
-func write(path string, data []byte, mode fs.FileMode, put func(tmp string) error) error {
+// writeWithRetries calls writeOnce up to three times, because a RemoveTempFiles in another process can delete the temporary file.
+func writeWithRetries(path string, data []byte, mode fs.FileMode, put func(tmp string) error) error {
 	for try := 1; ; try++ {
 		retry, err := writeOnce(path, data, mode, put)
 		if !retry || try == 3 || !errors.Is(err, fs.ErrNotExist) {
@@ -72,7 +72,7 @@ func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) 
 	}()
 
 	if mode != 0o600 {
-		if err = Chmod(f, mode); err != nil {
+		if err = ChmodIfSupported(f, mode); err != nil {
 			return true, err
 		}
 	}
@@ -218,10 +218,10 @@ func ownerOf(st fs.FileInfo) int {
 // ReadPrivate reads a private file of at most "max" bytes. The path must name a regular file, not a symbolic
 // link. The file must be inaccessible to group and others, and must belong to this account or to root. Root
 // can also read a file that belongs to the owner of its directory.
-func ReadPrivate(path string, max int64) ([]byte, error) { return readRegular(path, max, 0) }
+func ReadPrivate(path string, max int64) ([]byte, error) { return readOwnedRegularFile(path, max, 0) }
 
-// readRegular is ReadPrivate for a file that may have the mode bits in mayGrant.
-func readRegular(path string, max int64, mayGrant fs.FileMode) ([]byte, error) {
+// readOwnedRegularFile is ReadPrivate for a file that may have the mode bits in mayGrant.
+func readOwnedRegularFile(path string, max int64, mayGrant fs.FileMode) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, fmt.Errorf("%s is a symbolic link, not a regular file", path)
@@ -230,12 +230,12 @@ func readRegular(path string, max int64, mayGrant fs.FileMode) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return readPrivate(f, max, mayGrant, 0)
+	return checkAndRead(f, max, mayGrant, 0)
 }
 
-// ReadSecret is like ReadPrivate, but for a user-supplied path. It also accepts a secret that is mounted into
+// ReadUserSecretFile is like ReadPrivate, but for a user-supplied path. It also accepts a secret that is mounted into
 // a container: the path can be a symbolic link, and a root-owned file can be group-readable.
-func ReadSecret(path string, max int64) ([]byte, error) {
+func ReadUserSecretFile(path string, max int64) ([]byte, error) {
 	// If the path belongs to neither root nor this account, apply the stricter rules of ReadPrivate. The path's owner
 	// could otherwise redirect it to a different secret.
 	if st, err := os.Lstat(path); err == nil && ownerOf(st) != 0 && ownerOf(st) != os.Geteuid() {
@@ -246,15 +246,17 @@ func ReadSecret(path string, max int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return readPrivate(f, max, 0, 0o040)
+	return checkAndRead(f, max, 0, 0o040)
 }
 
-// ReadAnyMode is like ReadPrivate, but accepts any mode. It is for a secret that the caller is about to spend.
-func ReadAnyMode(path string, max int64) ([]byte, error) { return readRegular(path, max, 0o077) }
+// ReadOwnedAnyMode is like ReadPrivate, but accepts any mode. It is for a secret that the caller is about to spend.
+func ReadOwnedAnyMode(path string, max int64) ([]byte, error) {
+	return readOwnedRegularFile(path, max, 0o077)
+}
 
-// readPrivate checks and reads an open file, which may have the mode bits in mayGrant. A root-owned file may also have
+// checkAndRead checks and reads an open file, which may have the mode bits in mayGrant. A root-owned file may also have
 // those in rootMayGrant.
-func readPrivate(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]byte, error) {
+func checkAndRead(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]byte, error) {
 	st, err := f.Stat()
 	if err != nil {
 		return nil, err

@@ -35,11 +35,11 @@ func TestWriteFileIgnoresUmask(t *testing.T) { // R1
 
 func TestCreateFileNeverReplaces(t *testing.T) {
 	p := filepath.Join(t.TempDir(), "installation")
-	if err := CreateFile(p, []byte("first"), 0o600); err != nil {
+	if err := WriteNewFile(p, []byte("first"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := CreateFile(p, []byte("second"), 0o600); !errors.Is(err, fs.ErrExist) {
+	if err := WriteNewFile(p, []byte("second"), 0o600); !errors.Is(err, fs.ErrExist) {
 		t.Fatalf("err = %v, want ErrExist", err)
 	}
 	if b, _ := os.ReadFile(p); string(b) != "first" {
@@ -147,7 +147,7 @@ func TestWriteSurvivesConcurrentSweep(t *testing.T) {
 			return os.Rename(tmp, path)
 		}
 
-		err := write(path, []byte{byte(i)}, 0o600, put)
+		err := writeWithRetries(path, []byte{byte(i)}, 0o600, put)
 		if b, _ := os.ReadFile(path); err != nil || len(b) != 1 || b[0] != byte(i) || swept != i {
 			t.Errorf("after %d of %d sweeps: %v, content %q", swept, i, err, b)
 		}

@@ -41,13 +41,13 @@ func ReadJSON(path string, v any) error {
 // UpdateJSON reads the file into v, calls change(), and writes v back. It holds a lock that all
 // fleet processes use for this file, and waits ten seconds for it. If change() returns an error, nothing is written.
 func UpdateJSON(ctx context.Context, path string, v any, change func() error) error {
-	return update(ctx, path, v, change, 10*time.Second, WriteFile)
+	return updateJSONLocked(ctx, path, v, change, 10*time.Second, WriteFile)
 }
 
 // UpdateJSONIfChanged is UpdateJSON for a change that parallel commands all make. The first one writes the file, which can
 // take long on a busy disk. The others wait up to a minute, and write nothing if the file already has their result.
 func UpdateJSONIfChanged(ctx context.Context, path string, v any, change func() error) error {
-	return update(ctx, path, v, change, time.Minute, WriteIfChanged)
+	return updateJSONLocked(ctx, path, v, change, time.Minute, WriteIfChanged)
 }
 
 // WriteIfChanged is WriteFile for a private file, except that it leaves the file alone if it already has this content.
@@ -58,7 +58,7 @@ func WriteIfChanged(path string, data []byte, mode fs.FileMode) error {
 	return WriteFile(path, data, mode)
 }
 
-func update(ctx context.Context, path string, v any, change func() error, wait time.Duration, write func(string, []byte, fs.FileMode) error) error {
+func updateJSONLocked(ctx context.Context, path string, v any, change func() error, wait time.Duration, write func(string, []byte, fs.FileMode) error) error {
 	unlock, err := lock(ctx, path+".lock", wait)
 	if err != nil {
 		return err

@@ -20,10 +20,10 @@ var selinuxFileClass = sync.OnceValue(func() string {
 	return string(index)
 })
 
-// SetSELinuxLabel gives a temporary file the SELinux label that it would have received if it had been created as name in
+// SetDefaultSELinuxLabel gives a temporary file the SELinux label that it would have received if it had been created as name in
 // dir. Policies label some files by name, such as resolv.conf in /etc, and a rename keeps the old label. If the
 // policy does not allow the query or the change, the file keeps its label.
-func SetSELinuxLabel(temporary, dir *os.File, name string) {
+func SetDefaultSELinuxLabel(temporary, dir *os.File, name string) {
 	if selinuxFileClass() == "" {
 		return
 	}

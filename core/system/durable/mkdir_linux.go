@@ -10,8 +10,8 @@ import (
 // umaskThread is a thread that does not share the process's umask. It lives as long as the process: when a thread exits,
 // Linux sends their parent-death signal to the children that the thread started earlier, such as transport plugins.
 type umaskThread struct {
-	calls   chan func()
-	results chan bool
+	calls  chan func()
+	didRun chan bool
 }
 
 // idleThreads grows to the largest number of concurrent calls, so that a hung file system delays no other caller.
@@ -25,7 +25,7 @@ var idleThreads struct {
 func withoutUmask(f func()) bool {
 	t := acquireThread()
 	t.calls <- f
-	ran := <-t.results
+	ran := <-t.didRun
 
 	idleThreads.Lock()
 	defer idleThreads.Unlock()
@@ -58,6 +58,6 @@ func (t umaskThread) serve() {
 			f()
 			unix.Umask(umask) // this may be the main thread, whose umask /proc reports for the process
 		}
-		t.results <- hasOwnUmask
+		t.didRun <- hasOwnUmask
 	}
 }

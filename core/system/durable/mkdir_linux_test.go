@@ -20,7 +20,7 @@ func TestMakeDirIgnoresUmaskOnlyBelowSetgid(t *testing.T) {
 
 	for belowSetgid, want := range map[bool]fs.FileMode{true: 0o775, false: 0o700} {
 		dir := t.TempDir()
-		err := MakeDir(belowSetgid, 0o775, func(perm fs.FileMode) error {
+		err := MkdirKeepingSetgid(belowSetgid, 0o775, func(perm fs.FileMode) error {
 			created := make(chan error)
 			go func() { created <- os.Mkdir(dir+"/concurrent", 0o777) }()
 			if err := <-created; err != nil {

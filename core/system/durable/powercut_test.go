@@ -13,7 +13,7 @@ func TestChangesAreFlushed(t *testing.T) { // R1, R38
 		name   string
 		change func() error
 	}{
-		{"create", func() error { return CreateFile("new", []byte("new"), 0o600) }},
+		{"create", func() error { return WriteNewFile("new", []byte("new"), 0o600) }},
 		{"replace", func() error { return WriteFile("old", []byte("new"), 0o600) }},
 		{"rename", func() error { return Rename("old", "sub/new") }},
 		{"remove", func() error { return Remove("old") }},

@@ -32,7 +32,7 @@ func TestRenameNewNeedsNoHardLinks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := RenameNewIn(withoutLinks{refusal: refusal}, from, to); !errors.Is(err, step.want) {
+			if err := RenameNoReplaceIn(withoutLinks{refusal: refusal}, from, to); !errors.Is(err, step.want) {
 				t.Errorf("%v, %q: got %v, want %v", refusal, step.content, err, step.want)
 			}
 		}

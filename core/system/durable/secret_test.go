@@ -17,7 +17,7 @@ func TestMountedSecretCanBeRead(t *testing.T) {
 		if err := os.Chmod(link, mode); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ReadSecret(link, 1); (err == nil) != want {
+		if _, err := ReadUserSecretFile(link, 1); (err == nil) != want {
 			t.Errorf("mode %04o: %v", mode, err)
 		}
 	}

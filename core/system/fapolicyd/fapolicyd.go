@@ -13,14 +13,14 @@ import (
 const (
 	// PIDFile is for version 1. Version 2 keeps it in a directory that other accounts cannot search.
 	PIDFile = "/run/fapolicyd.pid"
-	// UnitLink is a dangling symlink that systemd keeps while the unit is active.
-	UnitLink = "/run/systemd/units/invocation:fapolicyd.service"
+	// ActiveUnitSymlink is a dangling symlink that systemd keeps while the unit is active.
+	ActiveUnitSymlink = "/run/systemd/units/invocation:fapolicyd.service"
 )
 
 // IsRunning reports whether fapolicyd runs on this host.
 func IsRunning() bool {
 	_, pidErr := os.Lstat(PIDFile)
-	_, unitErr := os.Lstat(UnitLink)
+	_, unitErr := os.Lstat(ActiveUnitSymlink)
 	return pidErr == nil || unitErr == nil
 }
 
@@ -29,9 +29,9 @@ func MayHaveCaused(failure string) bool {
 	return strings.Contains(strings.ToLower(failure), "operation not permitted")
 }
 
-// Hint returns the commands that allow the programs below dir.
-func Hint(dir string) string {
-	rule := printable.Shell("echo", "allow perm=any all : dir="+dir+"/")
+// AllowDirHint returns the commands that allow the programs below dir.
+func AllowDirHint(dir string) string {
+	rule := printable.ShellCommand("echo", "allow perm=any all : dir="+dir+"/")
 	return "to let fapolicyd allow the agent's programs, run on the machine: " + rule +
 		" | sudo tee -a /etc/fapolicyd/rules.d/25-fleet.rules && sudo systemctl restart fapolicyd"
 }

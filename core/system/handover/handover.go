@@ -19,21 +19,21 @@ import (
 )
 
 const (
-	// Dir is the RuntimeDirectory of depotd.service.
-	Dir = "/run/fleet-depot"
-	// Socket is where that service receives connections.
-	Socket = Dir + "/handover"
-	// MaxHello limits the bytes that accompany a connection. A TLS hello from fleet is under 2 KiB.
-	MaxHello = 8 << 10
+	// DepotRuntimeDir is the RuntimeDirectory of depotd.service.
+	DepotRuntimeDir = "/run/fleet-depot"
+	// DepotSocketPath is where that service receives connections.
+	DepotSocketPath = DepotRuntimeDir + "/handover"
+	// MaxHelloBytes limits the bytes that accompany a connection. A TLS hello from fleet is under 2 KiB.
+	MaxHelloBytes = 8 << 10
 
 	// sendTimeout limits the wait for a depot whose queue is full.
 	sendTimeout = 5 * time.Second
 )
 
-// Send passes conn, and the bytes already read from it, to the listener at path. The caller must still close conn.
-func Send(path string, conn *net.TCPConn, hello []byte) error {
-	if len(hello) > MaxHello {
-		return fmt.Errorf("the TLS hello is longer than %d bytes", MaxHello)
+// SendConn passes conn, and the bytes already read from it, to the listener at path. The caller must still close conn.
+func SendConn(path string, conn *net.TCPConn, hello []byte) error {
+	if len(hello) > MaxHelloBytes {
+		return fmt.Errorf("the TLS hello is longer than %d bytes", MaxHelloBytes)
 	}
 
 	depot, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path})
@@ -64,7 +64,7 @@ func Send(path string, conn *net.TCPConn, hello []byte) error {
 	return errors.Join(late, closed, failed)
 }
 
-// Listen creates the socket at path, and returns a listener for the connections that Send passes to it. Unless ip is the
+// Listen creates the socket at path, and returns a listener for the connections that SendConn passes to it. Unless ip is the
 // unspecified address, the listener drops connections that were made to any other address.
 func Listen(path string, ip net.IP) (net.Listener, error) {
 	os.Remove(path) // if a stale socket remains, the next call reports it
@@ -80,8 +80,8 @@ func Listen(path string, ip net.IP) (net.Listener, error) {
 }
 
 type listener struct {
-	socket *net.UnixConn
-	ip     net.IP
+	socket          *net.UnixConn
+	requiredLocalIP net.IP
 }
 
 func (l *listener) Addr() net.Addr { return l.socket.LocalAddr() }
@@ -89,7 +89,7 @@ func (l *listener) Close() error   { return l.socket.Close() }
 
 // Accept skips invalid messages, so that a sender cannot stop the server.
 func (l *listener) Accept() (net.Conn, error) {
-	hello := make([]byte, MaxHello)
+	hello := make([]byte, MaxHelloBytes)
 	control := make([]byte, syscall.CmsgSpace(4))
 	for {
 		n, controlSize, flags, _, err := l.socket.ReadMsgUnix(hello, control)
@@ -111,7 +111,7 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) matchesIP(conn net.Conn) bool {
 	local, isTCP := conn.LocalAddr().(*net.TCPAddr)
 	isConnected := conn.RemoteAddr() != nil
-	return isTCP && isConnected && (l.ip.IsUnspecified() || l.ip.Equal(local.IP))
+	return isTCP && isConnected && (l.requiredLocalIP.IsUnspecified() || l.requiredLocalIP.Equal(local.IP))
 }
 
 // connFromControlMessage returns the first socket in a control message, or nil. It closes all other descriptors.
@@ -134,15 +134,15 @@ func connFromControlMessage(control []byte) (conn net.Conn) {
 // replayConn is a connection that first returns the bytes that the sender read from it.
 type replayConn struct {
 	net.Conn
-	hello []byte
+	unreadHello []byte
 }
 
 func (c *replayConn) Read(p []byte) (int, error) {
-	if len(c.hello) == 0 {
-		c.hello = nil // frees the buffer
+	if len(c.unreadHello) == 0 {
+		c.unreadHello = nil // frees the buffer
 		return c.Conn.Read(p)
 	}
-	n := copy(p, c.hello)
-	c.hello = c.hello[n:]
+	n := copy(p, c.unreadHello)
+	c.unreadHello = c.unreadHello[n:]
 	return n, nil
 }

@@ -40,7 +40,7 @@ func send(t *testing.T, path, ip, hello string) error {
 		t.Fatal(err)
 	}
 
-	err = Send(path, conn, []byte(hello))
+	err = SendConn(path, conn, []byte(hello))
 	conn.Close()
 	io.WriteString(client, " rest")
 	return err
@@ -112,7 +112,7 @@ func TestInvalidMessagesAreSkippedAndClosed(t *testing.T) {
 
 func TestSendFails(t *testing.T) {
 	path, _ := listen(t, "::")
-	if send(t, path, "127.0.0.1", string(make([]byte, MaxHello+1))) == nil {
+	if send(t, path, "127.0.0.1", string(make([]byte, MaxHelloBytes+1))) == nil {
 		t.Error("sent a hello that is too long")
 	}
 	if send(t, filepath.Join("missing", path), "127.0.0.1", "hello") == nil {

@@ -14,34 +14,34 @@ import (
 
 // Facts describe a host and the account on it. One read-only script collects them.
 type Facts struct {
-	KernelName string // the output of uname -s
-	Hardware   string // the output of uname -m
-	GOOS       string // "" if fleet does not support the system
-	GOARCH     string
+	KernelName   string // the output of uname -s
+	UnameMachine string // the output of uname -m
+	GOOS         string // "" if fleet does not support the system
+	GOARCH       string
 
-	OSRelease   map[string]string
-	InitProcess string // the name of process 1
-	HostName    string
-	UID         int
-	User        string
-	Home        string // absolute; from the account database, or else $HOME
-	Shell       string
-	DataHome    string // $XDG_DATA_HOME, or else HOME/.local/share
+	OSRelease         map[string]string
+	InitProcess       string // the name of process 1
+	HostName          string
+	UID               int
+	User              string
+	Home              string // absolute; from the account database, or else $HOME
+	Shell             string
+	EffectiveDataHome string // $XDG_DATA_HOME, or else HOME/.local/share
 	// XDGDataHome is $XDG_DATA_HOME exactly as it is set, or "".
-	XDGDataHome   string
-	XDGRuntimeDir string // $XDG_RUNTIME_DIR, or ""
-	HasRunUserDir bool   // /run/user/UID exists and belongs to the account
-	MachineID     string // see agentpath.Facts; "" if unknown
-	CanSudo       bool   // sudo works without a password; only set with AskSudo
-	Tools         map[string]bool
-	GitVersion    string
-	HomeMissing   bool // the home directory does not exist
-	// BaseDir is DataHome/fleet-agent or, if that is missing, its nearest existing ancestor. The next five
-	// fields describe BaseDir and its file system.
-	BaseDir          string
-	BaseOwnedByOther bool  // BaseDir belongs to another account
-	BaseNoExec       bool  // BaseDir is on a file system mounted noexec
-	BaseReadOnly     bool  // the account cannot write to BaseDir
+	XDGDataHome         string
+	XDGRuntimeDir       string // $XDG_RUNTIME_DIR, or ""
+	HasRunUserDir       bool   // /run/user/UID exists and belongs to the account
+	OSMachineID         string // see agentpath.Facts; "" if unknown
+	HasPasswordlessSudo bool   // sudo works without a password; only set with CheckPasswordlessSudo
+	InstalledTools      map[string]bool
+	GitVersion          string
+	HomeMissing         bool // the home directory does not exist
+	// ExistingBaseDir is EffectiveDataHome/fleet-agent or, if that is missing, its nearest existing ancestor. The next five
+	// fields describe ExistingBaseDir and its file system.
+	ExistingBaseDir  string
+	BaseOwnedByOther bool  // ExistingBaseDir belongs to another account
+	BaseNoExec       bool  // ExistingBaseDir is on a file system mounted noexec
+	BaseUnwritable   bool  // the account cannot write to ExistingBaseDir
 	FreeKiB          int64 // -1 if unknown
 	FreeInodes       int64 // free inodes; -1 if unknown
 
@@ -125,17 +125,17 @@ done
 true
 `
 
-// ExtraFact names an optional check for Conn.Facts to run.
+// ExtraFact names an optional check for Conn.CollectFacts to run.
 type ExtraFact string
 
 const (
-	AskSudo ExtraFact = "sudo" // checks whether sudo works without a password; the host logs the attempt
-	AskGit  ExtraFact = "git"  // asks for the version of git
+	CheckPasswordlessSudo ExtraFact = "sudo" // checks whether sudo works without a password; the host logs the attempt
+	CheckGitVersion       ExtraFact = "git"  // asks for the version of git
 )
 
-// AskRootDir makes Conn.Facts examine the absolute path dir instead of the account's data directory. The root account
-// will write to dir, so Facts.BaseReadOnly then reflects only the mount options, not the permissions.
-func AskRootDir(dir string) ExtraFact { return ExtraFact(dir) }
+// CheckDirForRoot makes Conn.CollectFacts examine the absolute path dir instead of the account's data directory. The root account
+// will write to dir, so Facts.BaseUnwritable then reflects only the mount options, not the permissions.
+func CheckDirForRoot(dir string) ExtraFact { return ExtraFact(dir) }
 
 // CollectFacts reads the facts of a host with one script. "asks" adds the facts that take longer.
 func CollectFacts(ctx context.Context, host Runner, asks []ExtraFact) (*Facts, error) {
@@ -157,16 +157,16 @@ func CollectFacts(ctx context.Context, host Runner, asks []ExtraFact) (*Facts, e
 }
 
 func parseFacts(out string, before, after time.Time) (*Facts, error) {
-	f := &Facts{OSRelease: map[string]string{}, Tools: map[string]bool{}, RoundTrip: after.Sub(before), UID: -1, FreeKiB: -1, FreeInodes: -1}
+	f := &Facts{OSRelease: map[string]string{}, InstalledTools: map[string]bool{}, RoundTrip: after.Sub(before), UID: -1, FreeKiB: -1, FreeInodes: -1}
 	last := ""
 	userland32 := false
 	for line := range strings.Lines(out) {
 		k, v, ok := strings.Cut(strings.TrimSpace(line), "=")
 		switch {
 		case last == "df" && f.FreeKiB < 0:
-			f.FreeKiB = parseAvailable(line)
+			f.FreeKiB = parseDfAvailable(line)
 		case last == "inodes" && f.FreeInodes < 0:
-			f.FreeInodes = freeInodes(line)
+			f.FreeInodes = parseFreeInodes(line)
 		}
 
 		if !ok {
@@ -187,24 +187,24 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			if first < last && isHardwareName(v[last+1:]) {
 				f.KernelName = v[:first]
 				f.HostName = v[first+1 : last]
-				f.Hardware = v[last+1:]
+				f.UnameMachine = v[last+1:]
 			}
 		case "elfclass":
 			userland32 = strings.TrimSpace(v) == "1" // ELFCLASS32
 		case "id":
-			f.UID, f.User = parseID(v)
+			f.UID, f.User = parseIDOutput(v)
 		case "home":
 			f.Home = v
 		case "shell":
 			f.Shell = v
 		case "datahome":
-			f.DataHome, f.XDGDataHome = v, v
+			f.EffectiveDataHome, f.XDGDataHome = v, v
 		case "runtime":
 			f.XDGRuntimeDir = v
 		case "runuser":
 			f.HasRunUserDir = true
 		case "machineid":
-			f.MachineID = strings.TrimSpace(v)
+			f.OSMachineID = strings.TrimSpace(v)
 		case "init":
 			f.InitProcess = path.Base(v)
 		case "git":
@@ -212,18 +212,18 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		case "nohome":
 			f.HomeMissing = true
 		case "base":
-			f.BaseDir = v
+			f.ExistingBaseDir = v
 		case "readonly":
-			f.BaseReadOnly = true
+			f.BaseUnwritable = true
 		case "foreign":
 			f.BaseOwnedByOther = true
 		case "noexec":
 			f.BaseNoExec = true
 		case "sudo":
-			f.CanSudo = true
+			f.HasPasswordlessSudo = true
 		default:
 			if t, ok := strings.CutPrefix(k, "tool."); ok {
-				f.Tools[t] = true
+				f.InstalledTools[t] = true
 			} else if n, ok := strings.CutPrefix(k, "os."); ok && len(f.OSRelease) < 16 {
 				f.OSRelease[n] = strings.Trim(v, `"'`)
 			}
@@ -236,11 +236,11 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 	if !path.IsAbs(f.Home) {
 		return nil, fault.New(fault.Failure, "platform", "the account %s has no absolute home directory (%q)", f.User, f.Home)
 	}
-	if !path.IsAbs(f.DataHome) {
-		f.DataHome = path.Join(f.Home, ".local/share")
+	if !path.IsAbs(f.EffectiveDataHome) {
+		f.EffectiveDataHome = path.Join(f.Home, ".local/share")
 	}
 
-	f.GOOS, f.GOARCH = platform(f.KernelName, f.Hardware)
+	f.GOOS, f.GOARCH = goPlatformOf(f.KernelName, f.UnameMachine)
 	// Raspberry Pi OS boots one 32-bit system with a 32-bit or a 64-bit kernel, depending on the board and on
 	// config.txt. Only a 32-bit agent runs with both.
 	if f.GOARCH == "arm64" && userland32 {
@@ -250,8 +250,8 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 	return f, nil
 }
 
-// parseID parses `uid=1000(dana) gid=…`.
-func parseID(s string) (uid int, name string) {
+// parseIDOutput parses `uid=1000(dana) gid=…`.
+func parseIDOutput(s string) (uid int, name string) {
 	number, rest, _ := strings.Cut(strings.TrimPrefix(s, "uid="), "(")
 	name, _, ok := strings.Cut(rest, ")")
 	if bare, _, nameless := strings.Cut(number, " gid="); nameless { // the UID has no user name, as with docker run --user
@@ -264,9 +264,9 @@ func parseID(s string) (uid int, name string) {
 	return n, name
 }
 
-// parseAvailable returns the free KiB or inodes from a line of `df -P`. It takes the column before the percentage instead
+// parseDfAvailable returns the free KiB or inodes from a line of `df -P`. It takes the column before the percentage instead
 // of counting columns, because the device name can contain spaces.
-func parseAvailable(line string) int64 {
+func parseDfAvailable(line string) int64 {
 	w := strings.Fields(line)
 	for i := 3; i < len(w); i++ {
 		if strings.HasSuffix(w[i], "%") {
@@ -278,17 +278,17 @@ func parseAvailable(line string) int64 {
 	return -1
 }
 
-// freeInodes returns the free inodes from a line of `df -Pi`, or -1 if the file system has no limit. btrfs reports no
+// parseFreeInodes returns the free inodes from a line of `df -Pi`, or -1 if the file system has no limit. btrfs reports no
 // inodes at all. GNU's df prints "-" as the percentage then, but busybox prints "0%".
-func freeInodes(line string) int64 {
+func parseFreeInodes(line string) int64 {
 	if strings.Contains(strings.Join(strings.Fields(line), " "), " 0 0 0 0% ") {
 		return -1
 	}
-	return parseAvailable(line)
+	return parseDfAvailable(line)
 }
 
-// platform returns the GOOS and GOARCH of a kernel, or "" for an unsupported one.
-func platform(system, hardware string) (goos, goarch string) {
+// goPlatformOf returns the GOOS and GOARCH of a kernel, or "" for an unsupported one.
+func goPlatformOf(system, hardware string) (goos, goarch string) {
 	switch system {
 	case "Linux":
 		goos = "linux"
@@ -312,7 +312,7 @@ func platform(system, hardware string) (goos, goarch string) {
 func (f *Facts) CheckSupported() error {
 	if f.GOOS == "" || f.GOARCH == "" {
 		return fault.New(fault.Refused, "unsupported_platform",
-			"unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.KernelName, f.Hardware)
+			"unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.KernelName, f.UnameMachine)
 	}
 	return nil
 }

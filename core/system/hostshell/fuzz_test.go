@@ -13,7 +13,7 @@ func FuzzFacts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, out string) {
 		now := time.Unix(1767323045, 0)
 		facts, err := parseFacts(out, now, now.Add(time.Second))
-		if err == nil && (facts.UID < 0 || facts.User == "" || facts.KernelName == "" || !path.IsAbs(facts.Home) || !path.IsAbs(facts.DataHome)) {
+		if err == nil && (facts.UID < 0 || facts.User == "" || facts.KernelName == "" || !path.IsAbs(facts.Home) || !path.IsAbs(facts.EffectiveDataHome)) {
 			t.Errorf("parseFacts: got %+v, want an error or complete facts with absolute paths", facts)
 		}
 	})

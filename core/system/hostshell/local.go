@@ -29,7 +29,7 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", SignalTraps + s.Body, "sh"}, s.Args...)...)
 	cmd.Dir = "/" // an uninstall can remove the working directory of this process
 	if cmd.Stdin = s.Stdin; s.Stdin == nil {
-		cmd.Stdin = bytes.NewReader(s.Input)
+		cmd.Stdin = bytes.NewReader(s.InlineStdin)
 	}
 
 	stdout, stderr := &limitedBuffer{limit: int(cmp.Or(s.MaxStdout, DefaultMaxStdout))}, &limitedBuffer{limit: DefaultMaxStdout}
@@ -43,15 +43,15 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
 	}
 
-	return &Result{Stdout: stdout.data, Truncated: stdout.truncated, ExitCode: cmd.ProcessState.ExitCode(),
-		Stderr: string(stderr.data[max(0, len(stderr.data)-MaxStderr):])}, nil
+	return &Result{Stdout: stdout.data, StdoutTruncated: stdout.truncated, ExitCode: cmd.ProcessState.ExitCode(),
+		StderrTail: string(stderr.data[max(0, len(stderr.data)-MaxStderr):])}, nil
 }
 
 // RunReadOnly is the same as Run, because this computer has no host key to confirm.
 func (l Local) RunReadOnly(ctx context.Context, s Script) (*Result, error) { return l.Run(ctx, s) }
 
-// Facts collects the facts about this computer.
-func (l Local) Facts(ctx context.Context, asks ...ExtraFact) (*Facts, error) {
+// CollectFacts collects the facts about this computer.
+func (l Local) CollectFacts(ctx context.Context, asks ...ExtraFact) (*Facts, error) {
 	f, err := CollectFacts(ctx, l, asks)
 	if err == nil {
 		f.ClockOffset = 0

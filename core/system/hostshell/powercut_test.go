@@ -9,16 +9,16 @@ import (
 func TestScriptsFlushTheirChanges(t *testing.T) { // R1, R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if _, err := OutputOf(Local{}.Run(t.Context(), Script{
-			Body:  ReplaceScript,
-			Args:  []string{dir + "/file", "0600", "077"},
-			Input: []byte("text"),
+		if _, err := StdoutOrError(Local{}.Run(t.Context(), Script{
+			Body:        ReplaceFileScript,
+			Args:        []string{dir + "/file", "0600", "077"},
+			InlineStdin: []byte("text"),
 		})); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/file")
 
-		if _, err := OutputOf(Local{}.Run(t.Context(), Script{Body: removeScript, Args: []string{dir + "/file"}})); err != nil {
+		if _, err := StdoutOrError(Local{}.Run(t.Context(), Script{Body: removeScript, Args: []string{dir + "/file"}})); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir)

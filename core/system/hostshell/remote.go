@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Remote gives a plugin access to one account on one machine. It implements sdk.Host.
-type Remote struct {
+// PluginHost gives a plugin access to one account on one machine. It implements sdk.Host.
+type PluginHost struct {
 	runner Runner
 	facts  *Facts
 
-	// Set these fields before a plugin gets the Remote.
+	// Set these fields before a plugin gets the PluginHost.
 	Phase          sdk.Phase
 	Scope          sdk.Scope
 	ServiceManager string
@@ -27,20 +27,20 @@ type Remote struct {
 	OnProgress     func(message string)     // receives the messages passed to Progress; can be nil
 }
 
-// NewRemote returns a Remote that runs its scripts through conn.
-func NewRemote(conn Runner, facts *Facts) *Remote {
-	return &Remote{runner: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
+// NewPluginHost returns a PluginHost that runs its scripts through conn.
+func NewPluginHost(conn Runner, facts *Facts) *PluginHost {
+	return &PluginHost{runner: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
 }
 
 // ForPlugin returns a copy of h for the plugin that d describes.
-func (h *Remote) ForPlugin(d sdk.Description) *Remote {
+func (h *PluginHost) ForPlugin(d sdk.Description) *PluginHost {
 	c := *h
 	c.AllowsCommand = d.Allows
 	return &c
 }
 
 // Facts implements sdk.Host.
-func (h *Remote) Facts(context.Context) (sdk.Facts, error) {
+func (h *PluginHost) Facts(context.Context) (sdk.Facts, error) {
 	f := h.facts
 	offset := f.ClockOffset
 	out := sdk.Facts{OS: f.GOOS, Arch: f.GOARCH, OSRelease: f.OSRelease, Init: f.InitProcess, UID: uint32(f.UID),
@@ -57,18 +57,18 @@ func (h *Remote) Facts(context.Context) (sdk.Facts, error) {
 	return out, nil
 }
 
-func (h *Remote) privilege() sdk.Privilege {
+func (h *PluginHost) privilege() sdk.Privilege {
 	switch {
 	case h.facts.UID == 0:
 		return sdk.PrivilegeRoot
-	case h.facts.CanSudo:
+	case h.facts.HasPasswordlessSudo:
 		return sdk.PrivilegeSudo
 	}
 	return sdk.PrivilegeNone
 }
 
 // Progress implements sdk.Host.
-func (h *Remote) Progress(_ context.Context, message string) {
+func (h *PluginHost) Progress(_ context.Context, message string) {
 	if h.OnProgress != nil {
 		h.OnProgress(message)
 	}
@@ -76,11 +76,11 @@ func (h *Remote) Progress(_ context.Context, message string) {
 
 // Exit statuses of fleet's own scripts.
 const (
-	exitMissing = 94
-	exitDenied  = 95
+	exitNotFound = 94
+	exitDenied   = 95
 )
 
-func (h *Remote) run(ctx context.Context, s Script) (*Result, error) {
+func (h *PluginHost) run(ctx context.Context, s Script) (*Result, error) {
 	var r *Result
 	var err error
 	if h.Phase == sdk.PhaseUnconfirmed {
@@ -94,8 +94,8 @@ func (h *Remote) run(ctx context.Context, s Script) (*Result, error) {
 	return r, err
 }
 
-// asRoot changes a script so that it runs as root.
-func (h *Remote) asRoot(s Script) (Script, error) {
+// wrapAsRoot changes a script so that it runs as root.
+func (h *PluginHost) wrapAsRoot(s Script) (Script, error) {
 	switch h.privilege() {
 	case sdk.PrivilegeRoot:
 		return s, nil
@@ -108,7 +108,7 @@ func (h *Remote) asRoot(s Script) (Script, error) {
 }
 
 // Run implements sdk.Host.
-func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+func (h *PluginHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > sdk.MaxStdin {
 		return sdk.Result{}, fmt.Errorf("%w: the command is empty, or its input is too long", sdk.ErrInvalid)
 	}
@@ -123,12 +123,12 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	limit := sdk.ClampRead(c.Limit)
 	s := Script{
 		Body: `PATH=$PATH:/usr/sbin:/sbin; command -v "$1" >/dev/null 2>&1 || exit 94; exec "$@"`,
-		Args: c.Argv, Input: c.Stdin, MaxStdout: int64(limit),
+		Args: c.Argv, InlineStdin: c.Stdin, MaxStdout: int64(limit),
 	}
 
 	if c.AsRoot {
 		var err error
-		if s, err = h.asRoot(s); err != nil {
+		if s, err = h.wrapAsRoot(s); err != nil {
 			return sdk.Result{}, err
 		}
 	}
@@ -137,20 +137,20 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if err != nil {
 		return sdk.Result{}, err
 	}
-	if r.ExitCode == exitMissing {
+	if r.ExitCode == exitNotFound {
 		return sdk.Result{}, fmt.Errorf("no program %s on the machine: %w", c.Argv[0], fs.ErrNotExist)
 	}
 
-	stderr := []byte(r.Stderr)
+	stderr := []byte(r.StderrTail)
 	if len(stderr) > limit {
 		stderr = stderr[:limit]
 	}
 
-	return sdk.Result{Exit: r.ExitCode, Stdout: r.Stdout, Stderr: stderr, Truncated: r.Truncated || len(r.Stderr) > limit}, nil
+	return sdk.Result{Exit: r.ExitCode, Stdout: r.Stdout, Stderr: stderr, Truncated: r.StdoutTruncated || len(r.StderrTail) > limit}, nil
 }
 
 // Statfs implements sdk.Host.
-func (h *Remote) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
+func (h *PluginHost) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
 	if !path.IsAbs(p) {
 		return sdk.FSStat{}, fmt.Errorf("%w: %q is not absolute", sdk.ErrInvalid, p)
 	}
@@ -198,7 +198,7 @@ true`})
 }
 
 // ReadFile implements sdk.Host.
-func (h *Remote) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
+func (h *PluginHost) ReadFile(ctx context.Context, p string, limit int) ([]byte, bool, error) {
 	limit = sdk.ClampRead(limit)
 	r, err := h.run(ctx, Script{Args: []string{p, strconv.Itoa(limit + 1)}, MaxStdout: int64(limit),
 		Body: `[ -e "$1" ] || exit 94; [ -r "$1" ] || exit 95; exec head -c "$2" -- "$1"`})
@@ -208,14 +208,14 @@ func (h *Remote) ReadFile(ctx context.Context, p string, limit int) ([]byte, boo
 	if err := pathError(r, p); err != nil {
 		return nil, false, err
 	}
-	return r.Stdout, r.Truncated, nil
+	return r.Stdout, r.StdoutTruncated, nil
 }
 
 func pathError(r *Result, p string) error {
 	switch r.ExitCode {
 	case 0:
 		return nil
-	case exitMissing:
+	case exitNotFound:
 		return &fs.PathError{Op: "open", Path: p, Err: fs.ErrNotExist}
 	case exitDenied:
 		return &fs.PathError{Op: "open", Path: p, Err: sdk.ErrDenied}
@@ -224,7 +224,7 @@ func pathError(r *Result, p string) error {
 }
 
 // Stat implements sdk.Host.
-func (h *Remote) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
+func (h *PluginHost) Stat(ctx context.Context, p string) (sdk.FileInfo, error) {
 	r, err := h.run(ctx, Script{Args: []string{p},
 		Body: `[ -e "$1" ] || [ -L "$1" ] || exit 94
 case $(uname -s) in Darwin) exec stat -f '%Xp %z %u %m' -- "$1";; *) exec stat -c '%f %s %u %Y' -- "$1";; esac`})

@@ -8,7 +8,7 @@ import (
 )
 
 func TestUnconfirmedHostRunsOnlyDeclaredProbes(t *testing.T) { // R2
-	h := NewRemote(Local{}, new(Facts))
+	h := NewPluginHost(Local{}, new(Facts))
 	h.AllowsCommand = func(argv []string) bool { return argv[0] == "true" }
 	for name, c := range map[string]sdk.Command{
 		"declared":   {Argv: []string{"true"}},

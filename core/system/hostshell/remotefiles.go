@@ -10,27 +10,27 @@ import (
 )
 
 // RunScript runs an installer script as the logged-in account.
-func (h *Remote) RunScript(ctx context.Context, s Script) (*Result, error) {
+func (h *PluginHost) RunScript(ctx context.Context, s Script) (*Result, error) {
 	return h.runner.Run(ctx, s)
 }
 
-// RunChecked runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
+// RunForOutput runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
 // is an error.
-func (h *Remote) RunChecked(ctx context.Context, root bool, s Script) (out []byte, err error) {
+func (h *PluginHost) RunForOutput(ctx context.Context, root bool, s Script) (out []byte, err error) {
 	if root {
-		if s, err = h.asRoot(s); err != nil {
+		if s, err = h.wrapAsRoot(s); err != nil {
 			return nil, err
 		}
 	}
-	return OutputOf(h.runner.Run(ctx, s))
+	return StdoutOrError(h.runner.Run(ctx, s))
 }
 
 // exitTempRemoved is the exit status of the "replace" script when its temporary file has disappeared.
 const exitTempRemoved = 93
 
-// ReplaceScript is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
+// ReplaceFileScript is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
 // creating missing directories.
-const ReplaceScript = `
+const ReplaceFileScript = `
 set -e
 umask "$3"
 d=$(dirname "$1")
@@ -50,9 +50,9 @@ echo changed`
 // WriteFile atomically replaces a file, optionally as root, and reports whether the content changed. It
 // creates missing directories, writes, syncs and renames a temporary file, and syncs the directory. It tries up to
 // three times, because agentd removes all temporary files when it starts, including ones still being written.
-func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
-	if len(content) > MaxInput || len(content) == 0 {
-		return false, fmt.Errorf("cannot write %s: the content is %d bytes, but must be between 1 and %d bytes", p, len(content), MaxInput)
+func (h *PluginHost) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
+	if len(content) > MaxInlineStdin || len(content) == 0 {
+		return false, fmt.Errorf("cannot write %s: the content is %d bytes, but must be between 1 and %d bytes", p, len(content), MaxInlineStdin)
 	}
 
 	dirMode := "077"
@@ -60,9 +60,9 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 		dirMode = "022"
 	}
 
-	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, Input: content, Body: ReplaceScript}
+	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, InlineStdin: content, Body: ReplaceFileScript}
 	if root {
-		if s, err = h.asRoot(s); err != nil {
+		if s, err = h.wrapAsRoot(s); err != nil {
 			return false, err
 		}
 	}
@@ -93,11 +93,11 @@ for f; do
 done`
 
 // Remove removes files and syncs their directories. It ignores files that are missing.
-func (h *Remote) Remove(ctx context.Context, root bool, paths ...string) error {
-	if _, err := h.RunChecked(ctx, root, Script{Args: paths, Body: removeScript}); err != nil {
+func (h *PluginHost) Remove(ctx context.Context, root bool, paths ...string) error {
+	if _, err := h.RunForOutput(ctx, root, Script{Args: paths, Body: removeScript}); err != nil {
 		return fmt.Errorf("cannot remove files on the machine: %w", err)
 	}
 	return nil
 }
 
-var _ sdk.Host = (*Remote)(nil)
+var _ sdk.Host = (*PluginHost)(nil)

@@ -12,11 +12,11 @@ import (
 type Script struct {
 	Body string
 	Args []string // $1, $2, …
-	// Input is the script's standard input, at most maxStdinBytes bytes. The script starts only after the host has
+	// InlineStdin is the script's standard input, at most MaxInlineStdin bytes. The script starts only after the host has
 	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
 	// Input is visible to other accounts in the process list.
-	Input []byte
-	Stdin io.Reader // used instead of Input if it is not nil; has no length limit
+	InlineStdin []byte
+	Stdin       io.Reader // used instead of InlineStdin if it is not nil; has no length limit
 	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a
 	// time.
 	StdinSize int64
@@ -28,10 +28,10 @@ type Script struct {
 
 // Result is the result of a script.
 type Result struct {
-	Stdout    []byte
-	Stderr    string // the last 8 KiB
-	ExitCode  int
-	Truncated bool // standard output was longer than MaxStdout
+	Stdout          []byte
+	StderrTail      string // the last 8 KiB
+	ExitCode        int
+	StdoutTruncated bool // standard output was longer than MaxStdout
 }
 
 // Limits of a script.
@@ -40,12 +40,12 @@ const (
 	MaxStderr        = 8 << 10
 	DefaultTimeout   = 2 * time.Minute
 
-	// MaxInput is the maximum length of Script.Input, in bytes.
-	MaxInput = 64 << 10
+	// MaxInlineStdin is the maximum length of Script.InlineStdin, in bytes.
+	MaxInlineStdin = 64 << 10
 )
 
-// OutputOf returns the standard output of a script, or an error unless the script has succeeded.
-func OutputOf(r *Result, err error) ([]byte, error) {
+// StdoutOrError returns the standard output of a script, or an error unless the script has succeeded.
+func StdoutOrError(r *Result, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func OutputOf(r *Result, err error) ([]byte, error) {
 // Err returns nil if the script exited with status 0. Otherwise it returns an error that quotes the last line
 // of standard error.
 func (r *Result) Err() error {
-	text := strings.TrimSpace(r.Stderr)
+	text := strings.TrimSpace(r.StderrTail)
 	if i := strings.LastIndexByte(text, '\n'); i >= 0 {
 		text = strings.TrimSpace(text[i+1:])
 	}

@@ -1,4 +1,4 @@
-// Package interrupt decides what a signal means for a command on a machine (see Policy), and helps fleet exit after it
+// Package interrupt decides what a signal means for a command on a machine (see SignalPolicy), and helps fleet exit after it
 // catches one. The package does no work until then, and has no imports that slow down startup. It does not know what
 // the commands do.
 package interrupt
@@ -22,12 +22,12 @@ type pollfd struct {
 
 const pollOut = 4 // POLLOUT
 
-// AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two seconds. The
-// caller must then exit, because nothing can interrupt a write to such a file. AwaitStall returns false when "done"
+// AwaitOutputStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two seconds. The
+// caller must then exit, because nothing can interrupt a write to such a file. AwaitOutputStall returns false when "done"
 // is closed.
-func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
+func AwaitOutputStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	for {
-		stuck := isStalled(stdout) || isStalled(stderr)
+		stuck := isStalledPipe(stdout) || isStalledPipe(stderr)
 		select {
 		case <-done:
 			return false
@@ -43,17 +43,17 @@ func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	}
 }
 
-func isStalled(f *os.File) bool {
+func isStalledPipe(f *os.File) bool {
 	st, err := f.Stat()
 	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && staysUnwritable(f, stallTimeout)
 }
 
-// StopParentScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
-// the running command dies from SIGINT. In a foreground script, StopParentScript therefore kills this process with that
+// ReraiseSIGINTInScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
+// the running command dies from SIGINT. In a foreground script, ReraiseSIGINTInScript therefore kills this process with that
 // signal. Otherwise it returns, because other callers expect exit code 130.
 //
-// Call StopParentScript just before an exit with the code 130. sig is the signal that this process caught.
-func StopParentScript(sig os.Signal) {
+// Call ReraiseSIGINTInScript just before an exit with the code 130. sig is the signal that this process caught.
+func ReraiseSIGINTInScript(sig os.Signal) {
 	group := syscall.Getpgrp()
 	if sig != syscall.SIGINT || group == os.Getpid() || group != foregroundGroup() || !parentMayBeShell() {
 		return

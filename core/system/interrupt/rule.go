@@ -16,9 +16,9 @@ func Signals() []os.Signal {
 	return all
 }
 
-// RepeatWindow is the time in which the same signal counts only once. timeout(1) signals both the process and its
+// DuplicateSignalWindow is the time in which the same signal counts only once. timeout(1) signals both the process and its
 // process group, so fleet receives two signals for a single interrupt.
-const RepeatWindow = 100 * time.Millisecond
+const DuplicateSignalWindow = 100 * time.Millisecond
 
 // Action is what fleet does about a signal while it is connected to a command on a machine.
 type Action int
@@ -30,18 +30,18 @@ const (
 	Disconnect               // exit, and leave the command running
 )
 
-// Policy decides what each signal of one command means. The first interrupt goes to the command, and any later one
+// SignalPolicy decides what each signal of one command means. The first interrupt goes to the command, and any later one
 // disconnects. SIGHUP always disconnects, because the terminal is gone.
 //
-// The zero value is ready for use. A Rule is not safe for concurrent use.
-type Policy struct {
+// The zero value is ready for use. A SignalPolicy is not safe for concurrent use.
+type SignalPolicy struct {
 	lastSignal   os.Signal
 	lastSignalAt time.Time
 }
 
 // ActionFor records a signal that has just arrived, and returns what to do about it.
-func (r *Policy) ActionFor(sig os.Signal) Action {
-	if sig == r.lastSignal && time.Since(r.lastSignalAt) < RepeatWindow {
+func (r *SignalPolicy) ActionFor(sig os.Signal) Action {
+	if sig == r.lastSignal && time.Since(r.lastSignalAt) < DuplicateSignalWindow {
 		return Ignore
 	}
 	first := r.lastSignal == nil

@@ -9,7 +9,7 @@
 package rmtree
 
 import (
-	_ "embed" // for ShellFunc
+	_ "embed" // for RemoveTreeShellFunc
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,21 +21,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ShellFunc defines the function `remove_tree PATH…` for a POSIX shell. It does what Remove does. If something stays, it
+// RemoveTreeShellFunc defines the function `remove_tree PATH…` for a POSIX shell. It does what Remove does. If something stays, it
 // returns 1, and the last line on standard error says why.
 //
 //go:embed rmtree.sh
-var ShellFunc string
+var RemoveTreeShellFunc string
 
-// MountError says that a tree was removed except for its mount points and the directories above them.
-type MountError struct {
+// SkippedMountsError says that a tree was removed except for its mount points and the directories above them.
+type SkippedMountsError struct {
 	Points []string // sorted, and never empty
 }
 
-// maxListedMounts is how many mount points the text of a MountError names.
+// maxListedMounts is how many mount points the text of a SkippedMountsError names.
 const maxListedMounts = 5
 
-func (e *MountError) Error() string {
+func (e *SkippedMountsError) Error() string {
 	if len(e.Points) == 1 {
 		return e.Points[0] + " is a mount point and was left in place with its contents"
 	}
@@ -48,7 +48,7 @@ func (e *MountError) Error() string {
 
 // Remove removes `path` and everything below it, also from directories that their owner has made read-only, such as
 // those of Go's module cache. It removes as much as it can. A missing path is no error. If it has left mount points, of
-// which `path` itself can be one, the error is a *MountError. Otherwise it is the first failure.
+// which `path` itself can be one, the error is a *SkippedMountsError. Otherwise it is the first failure.
 func Remove(path string) error {
 	if path == "" {
 		return nil
@@ -75,24 +75,24 @@ func withoutFinalSlash(path string) string {
 type removal struct {
 	makeWritable  bool
 	skippedMounts []string
-	err           error
+	firstErr      error
 }
 
 func (r *removal) result() error {
 	if len(r.skippedMounts) == 0 {
-		return r.err
+		return r.firstErr
 	}
 	slices.Sort(r.skippedMounts)
-	return &MountError{Points: r.skippedMounts}
+	return &SkippedMountsError{Points: r.skippedMounts}
 }
 
 // remove removes the entry `name` of the directory `parent`.
 func (r *removal) remove(parent int, name, path string) {
-	err := unlink(parent, name)
+	err := unlinkOrRmdir(parent, name)
 	if err == unix.ENOTEMPTY || err == unix.EEXIST { // POSIX allows both
-		err = r.emptyDir(parent, name, path)
+		err = r.removeEntries(parent, name, path)
 		if err == nil {
-			err = unlink(parent, name)
+			err = unlinkOrRmdir(parent, name)
 		}
 	}
 
@@ -100,13 +100,13 @@ func (r *removal) remove(parent int, name, path string) {
 	case err == nil || errors.Is(err, fs.ErrNotExist):
 	case err == unix.EBUSY && !strings.HasPrefix(name, ".nfs"): // NFS gives this name to a removed file that is still open
 		r.skippedMounts = append(r.skippedMounts, path)
-	case r.err == nil:
-		r.err = &fs.PathError{Op: "remove", Path: path, Err: err}
+	case r.firstErr == nil:
+		r.firstErr = &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
 }
 
-// emptyDir removes the entries of a directory that is no mount point.
-func (r *removal) emptyDir(parent int, name, path string) error {
+// removeEntries removes the entries of a directory that is no mount point.
+func (r *removal) removeEntries(parent int, name, path string) error {
 	fd, err := openDir(parent, name)
 	if err == unix.EACCES && r.makeWritable {
 		unix.Fchmodat(parent, name, 0o700, 0) // if this fails, the next call reports it
@@ -131,8 +131,8 @@ func (r *removal) emptyDir(parent int, name, path string) error {
 	return err
 }
 
-// unlink removes a file or an empty directory.
-func unlink(parent int, name string) error {
+// unlinkOrRmdir removes a file or an empty directory.
+func unlinkOrRmdir(parent int, name string) error {
 	asFile := retryOnEINTR(func() error { return unix.Unlinkat(parent, name, 0) })
 	if asFile == nil || asFile == unix.ENOENT {
 		return asFile

@@ -78,7 +78,7 @@ func wantFiles(t *testing.T, want ...string) {
 
 func inShell(shell ...string) func(string) error {
 	return func(path string) error {
-		args := slices.Concat(shell[1:], []string{"-c", ShellFunc + `remove_tree "$1"`, "sh", path})
+		args := slices.Concat(shell[1:], []string{"-c", RemoveTreeShellFunc + `remove_tree "$1"`, "sh", path})
 		if out, err := exec.Command(shell[0], args...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}

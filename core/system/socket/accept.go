@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Accept returns the next connection, or false if l was closed. It tries again after any other error,
+// AcceptWithRetry returns the next connection, or false if l was closed. It tries again after any other error,
 // such as a lack of file descriptors. Giving up would leave clients hanging on the open socket.
-func Accept(l net.Listener) (net.Conn, bool) {
+func AcceptWithRetry(l net.Listener) (net.Conn, bool) {
 	for {
 		c, err := l.Accept()
 		if err == nil || errors.Is(err, net.ErrClosed) {

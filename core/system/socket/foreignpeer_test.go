@@ -17,7 +17,7 @@ func TestIsTrustedPeerRejectsAnotherAccount(t *testing.T) { // R31
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if IsTrustedPeer(c) {
+	if PeerIsSelfOrRoot(c) {
 		t.Error("accepted")
 	}
 }

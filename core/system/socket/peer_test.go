@@ -31,12 +31,12 @@ func TestIsTrustedPeerAcceptsThisAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !IsTrustedPeer(c) {
+	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !PeerIsSelfOrRoot(c) {
 		t.Errorf("peerUID(c): got uid %v, error %v; want this account's UID", uid, err)
 	}
 
 	c.Close()
-	if IsTrustedPeer(c) {
+	if PeerIsSelfOrRoot(c) {
 		t.Error("a closed connection was accepted")
 	}
 }

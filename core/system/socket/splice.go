@@ -17,7 +17,7 @@ func Splice(a, b net.Conn) {
 }
 
 func spliceOneWay(to, from net.Conn) {
-	if _, err := Copy(to, from); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := CopyAdaptive(to, from); err != nil && !errors.Is(err, io.EOF) {
 		to.Close()
 		from.Close()
 		return
@@ -30,18 +30,18 @@ func spliceOneWay(to, from net.Conn) {
 }
 
 const (
-	// smallBuffer is a stream's initial buffer size in bytes. It is small because there can be many
+	// smallBufferSize is a stream's initial buffer size in bytes. It is small because there can be many
 	// streams, and most transfer little data.
-	smallBuffer = 16 << 10
-	// largeBuffer is the size of the buffer for a stream that transfers a lot of data.
-	largeBuffer = 256 << 10
+	smallBufferSize = 16 << 10
+	// largeBufferSize is the size of the buffer for a stream that transfers a lot of data.
+	largeBufferSize = 256 << 10
 )
 
-var buffers = sync.Pool{New: func() any { b := make([]byte, largeBuffer); return &b }}
+var largeBufferPool = sync.Pool{New: func() any { b := make([]byte, largeBufferSize); return &b }}
 
-// Copy is like io.Copy, but adapts its buffer. A stream gets a large buffer when a read
+// CopyAdaptive is like io.Copy, but adapts its buffer. A stream gets a large buffer when a read
 // fills the small one, and returns to the small buffer when its reads are small again.
-func Copy(to io.Writer, from io.Reader) (n int64, err error) {
+func CopyAdaptive(to io.Writer, from io.Reader) (n int64, err error) {
 	if _, ok := from.(io.WriterTo); ok {
 		return io.Copy(to, from)
 	}
@@ -49,14 +49,14 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 		return io.Copy(to, from)
 	}
 
-	small := make([]byte, smallBuffer)
+	small := make([]byte, smallBufferSize)
 	buf := small
 	var large *[]byte
 	widened := false
 
 	shrink := func() {
 		if large != nil {
-			buffers.Put(large)
+			largeBufferPool.Put(large)
 			buf, large = small, nil
 		}
 	}
@@ -84,7 +84,7 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 
 		switch {
 		case large == nil && r == len(small):
-			large = buffers.Get().(*[]byte)
+			large = largeBufferPool.Get().(*[]byte)
 			buf = *large
 			if !widened {
 				GrowSendBuffer(to)
@@ -96,13 +96,13 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 	}
 }
 
-// sendBuffer is the size in bytes that GrowSendBuffer requests. The system can set a smaller size.
-const sendBuffer = 1 << 20
+// sendBufferSize is the size in bytes that GrowSendBuffer requests. The system can set a smaller size.
+const sendBufferSize = 1 << 20
 
 // GrowSendBuffer gives a socket a large send buffer, so that its reader wakes up less often
 // and gets more data each time. It does nothing if c is not a socket.
 func GrowSendBuffer(c any) {
 	if s, ok := c.(interface{ SetWriteBuffer(int) error }); ok {
-		s.SetWriteBuffer(sendBuffer)
+		s.SetWriteBuffer(sendBufferSize)
 	}
 }

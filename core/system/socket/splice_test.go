@@ -37,7 +37,7 @@ func TestCopyIsExactForAllReadSizes(t *testing.T) {
 	rand.Read(all)
 	for _, sizes := range [][]int{{1 << 20}, {100}, {16 << 10, 1, 300 << 10}, {16 << 10, 16 << 10, 7}} {
 		var to bytes.Buffer
-		n, err := socket.Copy(struct{ io.Writer }{&to}, &lumps{all: all, sizes: sizes, end: io.EOF})
+		n, err := socket.CopyAdaptive(struct{ io.Writer }{&to}, &lumps{all: all, sizes: sizes, end: io.EOF})
 		if err != nil || n != int64(len(all)) || !bytes.Equal(to.Bytes(), all) {
 			t.Errorf("lumps of %v: %d bytes of %d, %v", sizes, n, len(all), err)
 		}
@@ -46,12 +46,12 @@ func TestCopyIsExactForAllReadSizes(t *testing.T) {
 
 func TestCopyReturnsReadAndWriteErrors(t *testing.T) {
 	broken := errors.New("broken")
-	if n, err := socket.Copy(struct{ io.Writer }{io.Discard}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: broken}); n != 100 || err != broken {
+	if n, err := socket.CopyAdaptive(struct{ io.Writer }{io.Discard}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: broken}); n != 100 || err != broken {
 		t.Errorf("Copy: got %d, error %v; want 100 bytes and the underlying error", n, err)
 	}
 	_, w := io.Pipe()
 	w.CloseWithError(io.EOF)
-	if n, err := socket.Copy(struct{ io.Writer }{w}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: io.EOF}); n != 0 || err == nil {
+	if n, err := socket.CopyAdaptive(struct{ io.Writer }{w}, &lumps{all: make([]byte, 100), sizes: []int{100}, end: io.EOF}); n != 0 || err == nil {
 		t.Errorf("Copy: got %d, error %v; want 0 bytes and an error", n, err)
 	}
 }

@@ -27,7 +27,7 @@ func TestSegmentsAreLimitedExceptOnLoopback(t *testing.T) {
 
 			raw, err := unbound.SyscallConn()
 			if err == nil {
-				err = limitSegments("tcp", c.address, raw)
+				err = clampMSS("tcp", c.address, raw)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -34,13 +34,13 @@ func TestNonBlockingPipeLosesNothingAndKeepsItsFlag(t *testing.T) {
 
 	written := make(chan error, 1)
 	go func() {
-		_, err := io.Copy(NewStream(w), bytes.NewReader(want))
+		_, err := io.Copy(NewBlockingFile(w), bytes.NewReader(want))
 		w.Close()
 		written <- err
 	}()
 
 	var got bytes.Buffer
-	if _, err := io.Copy(&got, NewStream(r)); err != nil {
+	if _, err := io.Copy(&got, NewBlockingFile(r)); err != nil {
 		t.Fatalf("read: %v", err)
 	}
 	if err := <-written; err != nil {
@@ -50,7 +50,7 @@ func TestNonBlockingPipeLosesNothingAndKeepsItsFlag(t *testing.T) {
 		t.Errorf("got %d bytes that differ from the %d written", got.Len(), len(want))
 	}
 
-	if flags, err := unix.FcntlInt(NewStream(r).Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_NONBLOCK == 0 {
+	if flags, err := unix.FcntlInt(NewBlockingFile(r).Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_NONBLOCK == 0 {
 		t.Errorf("got flags %#x, error %v; want O_NONBLOCK", flags, err)
 	}
 }
@@ -72,7 +72,7 @@ func TestIsEnd(t *testing.T) {
 			}
 			defer file.Close()
 
-			_, err = NewStream(file).Read(make([]byte, 1))
+			_, err = NewBlockingFile(file).Read(make([]byte, 1))
 			if got := IsEndOfInput(err); got != c.want {
 				t.Errorf("IsEnd(%v) = %v, want %v", err, got, c.want)
 			}
@@ -82,10 +82,10 @@ func TestIsEnd(t *testing.T) {
 
 func TestChildInheritsDescriptor(t *testing.T) {
 	_, w := sharedPipe(t)
-	if got := ForChild(NewStream(w)); got != io.Writer(w) {
+	if got := UnwrapForChild(NewBlockingFile(w)); got != io.Writer(w) {
 		t.Errorf("got %T, want the file", got)
 	}
-	if got := ForChild(io.Discard); got != io.Discard {
+	if got := UnwrapForChild(io.Discard); got != io.Discard {
 		t.Errorf("got %T, want the writer itself", got)
 	}
 }

@@ -10,7 +10,7 @@ import (
 func TestExtractedFileIsFlushed(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if err := Extract(dir+"/file", strings.NewReader("content")); err != nil {
+		if err := WriteFileDurably(dir+"/file", strings.NewReader("content")); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/file")

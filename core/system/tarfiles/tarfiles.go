@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// maxName is the maximum length of a name, in bytes.
-const maxName = 1024
+// maxNameLen is the maximum length of a name, in bytes.
+const maxNameLen = 1024
 
 // Add writes one file of exactly this size.
 func Add(w *tar.Writer, name string, size int64, content io.Reader) error {
@@ -60,7 +60,7 @@ func Walk(archive io.Reader, visit VisitFunc) error {
 		if err != nil {
 			return err
 		}
-		if !isPlain(header) {
+		if !isSafeRegularFile(header) {
 			return fmt.Errorf("%.80q is not a plain file within the archive", header.Name)
 		}
 
@@ -70,17 +70,17 @@ func Walk(archive io.Reader, visit VisitFunc) error {
 	}
 }
 
-func isPlain(h *tar.Header) bool {
+func isSafeRegularFile(h *tar.Header) bool {
 	for key := range h.PAXRecords {
 		if key != "path" && key != "size" {
 			return false
 		}
 	}
-	return h.Typeflag == tar.TypeReg && fs.ValidPath(h.Name) && h.Name != "." && len(h.Name) <= maxName
+	return h.Typeflag == tar.TypeReg && fs.ValidPath(h.Name) && h.Name != "." && len(h.Name) <= maxNameLen
 }
 
-// Extract writes a private file, which appears as a whole and durably. It creates the missing directories.
-func Extract(path string, content io.Reader) error {
+// WriteFileDurably writes a private file, which appears as a whole and durably. It creates the missing directories.
+func WriteFileDurably(path string, content io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}

@@ -18,14 +18,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PersistentSource is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
-const PersistentSource = "fleet-lasting"
+// PersistentTmpfsSource is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
+const PersistentTmpfsSource = "fleet-lasting"
 
 // Reason says why dir will lose its changes at the next boot. It returns "" if nothing shows that.
 func Reason(dir string) string {
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // other systems have neither file
 	cmdline, _ := os.ReadFile("/proc/cmdline")
-	return system{string(mounts), string(cmdline), deviceOf}.whyVolatile(dir)
+	return mountTable{string(mounts), string(cmdline), deviceOf}.whyVolatile(dir)
 }
 
 // Remedy says how to make the agent's data directory last.
@@ -33,7 +33,7 @@ func Remedy(dir string) string {
 	return "keep " + dir + " on a persistent partition: copy it there, bind-mount the copy in /etc/fstab of the read-only system, and reboot"
 }
 
-type system struct {
+type mountTable struct {
 	mountInfo     string // see proc_pid_mountinfo(5)
 	kernelCmdline string
 	deviceOf      func(path string) string // MAJOR:MINOR, or ""
@@ -41,21 +41,21 @@ type system struct {
 
 type mount struct{ point, fsType, source, options string }
 
-func (s system) whyVolatile(dir string) string {
+func (s mountTable) whyVolatile(dir string) string {
 	m := s.mountOf(dir)
 	switch {
 	case m.inMemory():
 		return dir + " is on an in-memory file system"
 	case m.fsType != "overlay":
 		return ""
-	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithOverlay():
+	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithRAMOverlay():
 		return dir + " is on an overlay that keeps its changes in memory"
 	}
 	return ""
 }
 
 // mountOf returns the zero mount if the path is unknown.
-func (s system) mountOf(path string) mount {
+func (s mountTable) mountOf(path string) mount {
 	device := s.deviceOf(path)
 	for line := range strings.Lines(s.mountInfo) {
 		before, after, _ := strings.Cut(line, " - ")
@@ -67,8 +67,8 @@ func (s system) mountOf(path string) mount {
 	return mount{}
 }
 
-// bootsWithOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
-func (s system) bootsWithOverlay() bool {
+// bootsWithRAMOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
+func (s mountTable) bootsWithRAMOverlay() bool {
 	return slices.ContainsFunc(strings.Fields(s.kernelCmdline), func(word string) bool {
 		return word == "systemd.volatile=overlay" || word == "boot=overlay" || strings.HasPrefix(word, "overlayroot=tmpfs")
 	})
@@ -77,7 +77,7 @@ func (s system) bootsWithOverlay() bool {
 func (m mount) inMemory() bool {
 	ramDisk := strings.HasPrefix(m.source, "/dev/zram") || strings.HasPrefix(m.source, "/dev/ram")
 	ramFS := m.fsType == "tmpfs" || m.fsType == "ramfs" || m.fsType == "rootfs"
-	return ramDisk || (ramFS && m.source != PersistentSource)
+	return ramDisk || (ramFS && m.source != PersistentTmpfsSource)
 }
 
 // upperDir returns the directory that takes an overlay's changes, or "".

@@ -23,7 +23,7 @@ func TestReason(t *testing.T) {
 		{"hidden upper layer", overlay, "quiet systemd.volatile=overlay\n", true},
 		{"no table", "", "", false},
 	} {
-		if got := (system{c.mounts, c.cmdline, devices}).whyVolatile("/data"); (got != "") != c.forgets {
+		if got := (mountTable{c.mounts, c.cmdline, devices}).whyVolatile("/data"); (got != "") != c.forgets {
 			t.Errorf("%s: the reason is %q", c.name, got)
 		}
 	}
@@ -33,7 +33,7 @@ func FuzzReason(f *testing.F) {
 	f.Add(overlay)
 	f.Add("1 1 0:40 - - \n - ")
 	f.Fuzz(func(t *testing.T, mounts string) {
-		if got := (system{mounts, "", devices}).whyVolatile("/unknown"); got != "" {
+		if got := (mountTable{mounts, "", devices}).whyVolatile("/unknown"); got != "" {
 			t.Errorf("a directory without a device has the reason %q", got)
 		}
 	})

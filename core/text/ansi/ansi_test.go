@@ -7,7 +7,7 @@ import (
 
 func scanned(output string) *Tracker {
 	t := new(Tracker)
-	t.Scan([]byte(output))
+	t.FeedOutput([]byte(output))
 	return t
 }
 
@@ -25,7 +25,7 @@ func TestModesAreSetAndReset(t *testing.T) {
 		"margins and cursor":    {"^[1;9r^[5 q", "^[5 q", "^7^[r^8^[0 q^>^[m"},
 	} {
 		modes := scanned(strings.ReplaceAll(c.output, "^", "\x1b")).Modes
-		got := strings.ReplaceAll(string(modes.SetSequences())+" and "+string(modes.ResetSequences()), "\x1b", "^")
+		got := strings.ReplaceAll(string(modes.RestoreSequences())+" and "+string(modes.ResetSequences()), "\x1b", "^")
 		if want := c.set + " and " + c.reset; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -34,7 +34,7 @@ func TestModesAreSetAndReset(t *testing.T) {
 
 func TestTitlesAndAlerts(t *testing.T) {
 	for output, want := range map[string][2]string{
-		"done\a":                           {"", Bell},
+		"done\a":                           {"", BellAlert},
 		"\x1b]0;api\a":                     {"api", ""},
 		"\x1b]2;a;b\x1b\\":                 {"a;b", ""},
 		"\x1b]9;May I?\a\a":                {"", "May I?"},
@@ -45,8 +45,8 @@ func TestTitlesAndAlerts(t *testing.T) {
 		"\x1b]99;i=1:p=?;\a":                           {"", ""},
 		"\x1b]777;precmd\a":                            {"", ""},
 	} {
-		if got := scanned(output); [2]string{got.Title, got.Alert} != want {
-			t.Errorf("%q: got %q and %q, want %q", output, got.Title, got.Alert, want)
+		if got := scanned(output); [2]string{got.Title, got.LastAlert} != want {
+			t.Errorf("%q: got %q and %q, want %q", output, got.Title, got.LastAlert, want)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestWithoutKeys(t *testing.T) {
 		"\x1b[200~rm x\r\x1b[201~":     "\x1b[200~\x1b[201~",
 		"\x1b]rm x\r\x1b_rm\x1b[1\x03": "\x03",
 	} {
-		if got := string(WithoutKeys([]byte(input))); got != want {
+		if got := string(StripTypedKeys([]byte(input))); got != want {
 			t.Errorf("WithoutKeys(%q) = %q, want %q", input, got, want)
 		}
 	}
@@ -89,14 +89,14 @@ func FuzzTracker(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, output string) {
 		HasUserAction([]byte(output))
-		split := Tracker{OnQuery: func(q Query, end int) {
+		split := Tracker{OnQuery: func(q TerminalQuery, end int) {
 			if size, _ := q.MatchReply([]byte(output)); size > len(output) {
 				t.Errorf("the reply to %q has %d bytes", q, size)
 			}
 		}}
 
 		for _, b := range []byte(output) {
-			split.Scan([]byte{b})
+			split.FeedOutput([]byte{b})
 		}
 
 		modes := split.Modes
@@ -105,7 +105,7 @@ func FuzzTracker(f *testing.F) {
 		}
 
 		modes.hasScrollRegion = false
-		if got := scanned(string(modes.SetSequences())).Modes; got != modes || len(split.sequence) > maxSequence {
+		if got := scanned(string(modes.RestoreSequences())).Modes; got != modes || len(split.sequence) > maxSequenceBytes {
 			t.Errorf("got %+v, want %+v", got, modes)
 		}
 	})

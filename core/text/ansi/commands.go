@@ -9,37 +9,37 @@ import (
 
 const tabWidth = 8
 
-// scanControl reads a control character, or a byte of an escape sequence.
-func (s *Screen) scanControl(b byte) {
+// scanControlByte reads a control character, or a byte of an escape sequence.
+func (s *Screen) scanControlByte(b byte) {
 	before := s.tracker.state
 	wasAlternate := s.tracker.Modes.UsesAlternateScreen()
 	s.tracker.scanByte(b)
 
 	switch {
 	case !s.tracker.InSequence():
-		s.sequenceSize = 0
+		s.pendingSequenceBytes = 0
 	case b == Escape:
-		s.sequenceSize = 1
+		s.pendingSequenceBytes = 1
 	default:
-		s.sequenceSize++
+		s.pendingSequenceBytes++
 	}
 
 	switch {
-	case before == inOSC, before == inString:
+	case before == inOSC, before == inControlString:
 	case b < ' ':
 		s.execControlChar(b)
-	case s.tracker.InSequence(), len(s.tracker.sequence) >= maxSequence:
+	case s.tracker.InSequence(), len(s.tracker.sequence) >= maxSequenceBytes:
 	case before == afterEscape:
 		s.execEscape(string(s.tracker.sequence), b)
 	case s.tracker.Modes.UsesAlternateScreen() && !wasAlternate:
 		s.alternate = grid{rows: make([]row, s.rows), cursor: s.main.cursor}
-	case !bytes.ContainsFunc(s.tracker.sequence, isNotParameter):
+	case !bytes.ContainsFunc(s.tracker.sequence, isNonParameterByte):
 		s.execCSI(string(s.tracker.sequence), b)
 	}
 }
 
-// isNotParameter matches the bytes that make a control sequence private, or select a function that moves no text.
-func isNotParameter(c rune) bool { return c < '0' || c > ';' }
+// isNonParameterByte matches the bytes that make a control sequence private, or select a function that moves no text.
+func isNonParameterByte(c rune) bool { return c < '0' || c > ';' }
 
 func (s *Screen) execControlChar(b byte) {
 	cursor := &s.activeGrid().cursor
@@ -90,7 +90,7 @@ func (s *Screen) execEscape(intermediate string, final byte) {
 // execCSI executes a control sequence.
 func (s *Screen) execCSI(parameters string, final byte) {
 	if final == 'm' {
-		s.currentStyle.apply(parameters)
+		s.currentStyle.applySGR(parameters)
 		return
 	}
 
@@ -100,41 +100,41 @@ func (s *Screen) execCSI(parameters string, final byte) {
 	count := max(first, 1)
 	switch final {
 	case 'A':
-		s.moveRows(-count, g.cursor.col)
+		s.moveCursorRows(-count, g.cursor.col)
 	case 'B', 'e':
-		s.moveRows(count, g.cursor.col)
+		s.moveCursorRows(count, g.cursor.col)
 	case 'E':
-		s.moveRows(count, 0)
+		s.moveCursorRows(count, 0)
 	case 'F':
-		s.moveRows(-count, 0)
+		s.moveCursorRows(-count, 0)
 	case 'C', 'a':
-		s.moveTo(g.cursor.row, g.cursor.col+count)
+		s.moveCursorTo(g.cursor.row, g.cursor.col+count)
 	case 'D':
-		s.moveTo(g.cursor.row, g.cursor.col-count)
+		s.moveCursorTo(g.cursor.row, g.cursor.col-count)
 	case 'G', '`':
-		s.moveTo(g.cursor.row, count-1)
+		s.moveCursorTo(g.cursor.row, count-1)
 	case 'd':
-		s.moveTo(count-1, g.cursor.col)
+		s.moveCursorTo(count-1, g.cursor.col)
 	case 'H', 'f':
-		s.moveTo(count-1, second-1)
+		s.moveCursorTo(count-1, second-1)
 	case 's':
 		g.savedCursor = position{g.cursor.row, min(g.cursor.col, s.cols-1)}
 		g.hasSavedCursor = true
 	case 'u':
-		s.moveTo(g.savedCursor.row, g.savedCursor.col)
+		s.moveCursorTo(g.savedCursor.row, g.savedCursor.col)
 	case 'r':
-		s.setRegion(count-1, min(cmp.Or(second, s.rows), s.rows)-1)
+		s.setScrollRegion(count-1, min(cmp.Or(second, s.rows), s.rows)-1)
 	case 'J':
 		s.eraseInScreen(first)
 	case 'K':
 		s.eraseInRow(first)
 	default:
-		s.insertOrDelete(final, count)
+		s.execEditCSI(final, count)
 	}
 }
 
-// insertOrDelete executes a control sequence that inserts or deletes `count` rows or cells.
-func (s *Screen) insertOrDelete(final byte, count int) {
+// execEditCSI executes a control sequence that inserts or deletes `count` rows or cells.
+func (s *Screen) execEditCSI(final byte, count int) {
 	g := s.activeGrid()
 	r := &g.rows[g.cursor.row]
 	col := g.cursor.col
@@ -158,7 +158,7 @@ func (s *Screen) insertOrDelete(final byte, count int) {
 		r.erase(col, count)
 	case final == 'P':
 		end := min(col+count, len(r.cells))
-		r.overwrite(col, end-col)
+		r.cellsToOverwrite(col, end-col)
 		r.cells = slices.Delete(r.cells, col, end)
 	case final == '@':
 		r.eraseWideChar(col)
@@ -168,12 +168,12 @@ func (s *Screen) insertOrDelete(final byte, count int) {
 	}
 }
 
-func (s *Screen) moveTo(row, col int) {
+func (s *Screen) moveCursorTo(row, col int) {
 	s.activeGrid().cursor = position{clamp(row, 0, s.rows-1), clamp(col, 0, s.cols-1)}
 }
 
-// moveRows moves the cursor up or down, but not out of the scrolling region.
-func (s *Screen) moveRows(by, col int) {
+// moveCursorRows moves the cursor up or down, but not out of the scrolling region.
+func (s *Screen) moveCursorRows(by, col int) {
 	from := s.activeGrid().cursor.row
 	to := from + by
 	if from >= s.scrollTop {
@@ -182,13 +182,13 @@ func (s *Screen) moveRows(by, col int) {
 	if from <= s.scrollBottom {
 		to = min(to, s.scrollBottom)
 	}
-	s.moveTo(to, col)
+	s.moveCursorTo(to, col)
 }
 
-func (s *Screen) setRegion(top, bottom int) {
+func (s *Screen) setScrollRegion(top, bottom int) {
 	if top < bottom {
 		s.scrollTop, s.scrollBottom = top, bottom
-		s.moveTo(0, 0)
+		s.moveCursorTo(0, 0)
 	}
 }
 

@@ -11,8 +11,8 @@ type Key rune
 
 // Input that is not a character.
 const (
-	OtherKey Key = -1 - iota // such as an arrow, or a letter with Alt
-	NoKey                    // a report of the terminal, the release of a key, or a modifier alone
+	OtherKey    Key = -1 - iota // such as an arrow, or a letter with Alt
+	NonKeyInput                 // a report of the terminal, the release of a key, or a modifier alone
 	PasteStart
 	PasteEnd
 )
@@ -42,17 +42,17 @@ func DecodeKey(sequence []byte) Key {
 	isReport := strings.IndexByte("IORcnty", final) >= 0 || strings.ContainsAny(parameters, "?>")
 	switch {
 	case isReport, at(1, 1) == eventRelease:
-		return NoKey
+		return NonKeyInput
 	case final == '~' && code == 200:
 		return PasteStart
 	case final == '~' && code == 201:
 		return PasteEnd
 	case final == '~' && code == 27:
-		return withModifiers(at(2, 0), modifiers)
+		return keyWithModifiers(at(2, 0), modifiers)
 	case final != 'u':
 		return OtherKey
 	case code >= firstModifier && code <= lastModifier:
-		return NoKey
+		return NonKeyInput
 	case at(2, 0) != 0: // the text that the key has produced
 		return Key(at(2, 0))
 	case code == keypadEnter:
@@ -67,10 +67,10 @@ func DecodeKey(sequence []byte) Key {
 		code = at(0, 2)
 	}
 
-	return withModifiers(code, modifiers)
+	return keyWithModifiers(code, modifiers)
 }
 
-func withModifiers(code, modifiers int) Key {
+func keyWithModifiers(code, modifiers int) Key {
 	switch modifiers &^ modShift {
 	case 0:
 		return Key(code)
@@ -103,8 +103,8 @@ func HasUserAction(input []byte) bool {
 			input = input[size:]
 			continue
 		}
-		key, size := firstKey(input)
-		if key != NoKey {
+		key, size := decodeFirstKey(input)
+		if key != NonKeyInput {
 			isCutReport := size == 1 && key == Escape && len(input) > 2 && strings.IndexByte("[]P_", input[1]) >= 0
 			return !isCutReport
 		}
@@ -117,7 +117,7 @@ func HasUserAction(input []byte) bool {
 // mouseMotionLen returns the length of the mouse movement at the start of the input, or 0.
 func mouseMotionLen(input []byte) int {
 	const motion, offset, x10Size = 32, 32, 6
-	_, size := firstKey(input)
+	_, size := decodeFirstKey(input)
 	if size < 3 || input[1] != '[' || (input[size-1] != 'M' && input[size-1] != 'm') {
 		return 0
 	}
@@ -141,12 +141,12 @@ func mouseMotionLen(input []byte) int {
 	return size
 }
 
-// WithoutKeys removes what a user typed from a terminal's input. It keeps Ctrl-C, the terminal's reports, for which a program
+// StripTypedKeys removes what a user typed from a terminal's input. It keeps Ctrl-C, the terminal's reports, for which a program
 // may be waiting, and the brackets of a paste, without which a program could stay in paste mode.
-func WithoutKeys(input []byte) (kept []byte) {
+func StripTypedKeys(input []byte) (kept []byte) {
 	for len(input) > 0 {
-		key, size := firstKey(input)
-		if key == ControlKey('c') || key == NoKey || key == PasteStart || key == PasteEnd {
+		key, size := decodeFirstKey(input)
+		if key == ControlKey('c') || key == NonKeyInput || key == PasteStart || key == PasteEnd {
 			kept = append(kept, input[:size]...)
 		}
 		input = input[size:]
@@ -157,7 +157,7 @@ func WithoutKeys(input []byte) (kept []byte) {
 // HasKey reports whether a terminal's input contains a key.
 func HasKey(input []byte, want Key) bool {
 	for len(input) > 0 {
-		key, size := firstKey(input)
+		key, size := decodeFirstKey(input)
 		if key == want {
 			return true
 		}
@@ -166,8 +166,8 @@ func HasKey(input []byte, want Key) bool {
 	return false
 }
 
-// firstKey decodes the start of the input. It treats the bytes of an incomplete sequence as separate keys.
-func firstKey(input []byte) (key Key, size int) {
+// decodeFirstKey decodes the start of the input. It treats the bytes of an incomplete sequence as separate keys.
+func decodeFirstKey(input []byte) (key Key, size int) {
 	if len(input) < 3 || input[0] != Escape {
 		return Key(input[0]), 1
 	}
@@ -180,9 +180,9 @@ func firstKey(input []byte) (key Key, size int) {
 		return DecodeKey(input[:end+1]), end + 1
 	case strings.IndexByte("]P_", input[1]) < 0:
 	case input[end] == bell:
-		return NoKey, end + 1
+		return NonKeyInput, end + 1
 	case bytes.HasPrefix(input[end:], []byte{Escape, '\\'}):
-		return NoKey, end + 2
+		return NonKeyInput, end + 2
 	}
 
 	return Escape, 1

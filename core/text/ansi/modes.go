@@ -14,7 +14,7 @@ func isOnByDefault(mode int) bool { return mode == 7 || mode == 25 }
 
 // Modes has the settings of a terminal that outlast a redraw. The zero value has the defaults.
 type Modes struct {
-	toggled             [len(toggleModes)]bool
+	differsFromDefault  [len(toggleModes)]bool
 	alternateScreenMode int // the private mode that has selected the alternate screen
 	mouseMode           int // the private mode that has turned mouse reports on
 	applicationKeypad   bool
@@ -22,20 +22,20 @@ type Modes struct {
 	cursorShape         int
 	modifyOtherKeys     int // the level of xterm's modifyOtherKeys
 
-	mainKeyFlags, alternateKeyFlags keyFlagStack
+	mainKittyKeyFlags, alternateKittyKeyFlags kittyKeyFlagStack
 }
 
 // UsesAlternateScreen reports whether the alternate screen is in use, as by a full-screen program.
 func (m *Modes) UsesAlternateScreen() bool { return m.alternateScreenMode != 0 }
 
 // ReportsFocus reports whether the program wants FocusIn and FocusOut.
-func (m *Modes) ReportsFocus() bool { return m.toggled[slices.Index(toggleModes[:], 1004)] }
+func (m *Modes) ReportsFocus() bool { return m.differsFromDefault[slices.Index(toggleModes[:], 1004)] }
 
-// wraps reports whether text continues in the next row after the last column.
-func (m *Modes) wraps() bool { return !m.toggled[slices.Index(toggleModes[:], 7)] }
+// autoWraps reports whether text continues in the next row after the last column.
+func (m *Modes) autoWraps() bool { return !m.differsFromDefault[slices.Index(toggleModes[:], 7)] }
 
-// apply interprets a control sequence.
-func (m *Modes) apply(parameters []byte, final byte) {
+// applyCSI interprets a control sequence.
+func (m *Modes) applyCSI(parameters []byte, final byte) {
 	var marker byte
 	if len(parameters) > 0 && parameters[0] >= '<' {
 		marker = parameters[0]
@@ -50,7 +50,7 @@ func (m *Modes) apply(parameters []byte, final byte) {
 	switch {
 	case marker == '?' && (final == 'h' || final == 'l'):
 		for mode := range strings.SplitSeq(string(parameters), ";") {
-			m.setPrivate(parseParameter(mode), final == 'h')
+			m.setPrivateMode(parseParameter(mode), final == 'h')
 		}
 	case marker == '>' && (final == 'm' || final == 'n') && (first == "4" || first == ""):
 		m.modifyOtherKeys = parseParameter(second)
@@ -59,13 +59,13 @@ func (m *Modes) apply(parameters []byte, final byte) {
 	case marker == 0 && final == 'q' && strings.HasSuffix(first, " "):
 		m.cursorShape = parseParameter(strings.TrimSpace(first))
 	case final == 'u' && m.alternateScreenMode != 0:
-		m.alternateKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
+		m.alternateKittyKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
 	case final == 'u':
-		m.mainKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
+		m.mainKittyKeyFlags.apply(marker, parseParameter(first), parseParameter(second))
 	}
 }
 
-func (m *Modes) setPrivate(mode int, on bool) {
+func (m *Modes) setPrivateMode(mode int, on bool) {
 	selected := 0
 	if on {
 		selected = mode
@@ -75,23 +75,23 @@ func (m *Modes) setPrivate(mode int, on bool) {
 	case 47, 1047, 1049:
 		m.alternateScreenMode = selected
 		if !on {
-			m.alternateKeyFlags = keyFlagStack{}
+			m.alternateKittyKeyFlags = kittyKeyFlagStack{}
 		}
 	case 9, 1000, 1002, 1003:
 		m.mouseMode = selected
 	}
 
 	if i := slices.Index(toggleModes[:], mode); i >= 0 {
-		m.toggled[i] = on != isOnByDefault(mode)
+		m.differsFromDefault[i] = on != isOnByDefault(mode)
 	}
 }
 
-// SetSequences returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
+// RestoreSequences returns the sequences that take a terminal from its defaults to these modes. It leaves out the scrolling region,
 // which depends on the window's size.
-func (m Modes) SetSequences() []byte {
-	out := m.mainKeyFlags.appendSet(nil)
-	out = appendPrivate(out, m.alternateScreenMode, true)
-	out = m.alternateKeyFlags.appendSet(out)
+func (m Modes) RestoreSequences() []byte {
+	out := m.mainKittyKeyFlags.appendSet(nil)
+	out = appendPrivateMode(out, m.alternateScreenMode, true)
+	out = m.alternateKittyKeyFlags.appendSet(out)
 	out = m.appendToggles(out, true)
 	if m.modifyOtherKeys != 0 {
 		out = fmt.Appendf(out, "\x1b[>4;%dm", m.modifyOtherKeys)
@@ -117,9 +117,9 @@ func (m Modes) ResetSequences() []byte {
 		return nil
 	}
 
-	out := m.alternateKeyFlags.appendReset(nil)
-	out = appendPrivate(out, m.alternateScreenMode, false)
-	out = m.mainKeyFlags.appendReset(out)
+	out := m.alternateKittyKeyFlags.appendReset(nil)
+	out = appendPrivateMode(out, m.alternateScreenMode, false)
+	out = m.mainKittyKeyFlags.appendReset(out)
 	out = m.appendToggles(out, false)
 	if m.hasScrollRegion {
 		out = append(out, ResetMargins...)
@@ -136,16 +136,16 @@ func (m Modes) ResetSequences() []byte {
 }
 
 func (m Modes) appendToggles(out []byte, change bool) []byte {
-	out = appendPrivate(out, m.mouseMode, change)
+	out = appendPrivateMode(out, m.mouseMode, change)
 	for i, mode := range toggleModes {
-		if m.toggled[i] {
-			out = appendPrivate(out, mode, change != isOnByDefault(mode))
+		if m.differsFromDefault[i] {
+			out = appendPrivateMode(out, mode, change != isOnByDefault(mode))
 		}
 	}
 	return out
 }
 
-func appendPrivate(out []byte, mode int, on bool) []byte {
+func appendPrivateMode(out []byte, mode int, on bool) []byte {
 	switch {
 	case mode == 0:
 		return out
@@ -155,13 +155,13 @@ func appendPrivate(out []byte, mode int, on bool) []byte {
 	return fmt.Appendf(out, "\x1b[?%dl", mode)
 }
 
-// keyFlagStack has the flags of kitty's keyboard protocol for one screen. flags[depth] is in force.
-type keyFlagStack struct {
+// kittyKeyFlagStack has the flags of kitty's keyboard protocol for one screen. flags[depth] is in force.
+type kittyKeyFlagStack struct {
 	flags [9]uint8
 	depth int
 }
 
-func (s *keyFlagStack) apply(marker byte, value, how int) {
+func (s *kittyKeyFlagStack) apply(marker byte, value, how int) {
 	const add, remove = 2, 3
 	switch {
 	case marker == '>':
@@ -179,7 +179,7 @@ func (s *keyFlagStack) apply(marker byte, value, how int) {
 	}
 }
 
-func (s keyFlagStack) appendSet(out []byte) []byte {
+func (s kittyKeyFlagStack) appendSet(out []byte) []byte {
 	if s.flags[0] != 0 {
 		out = fmt.Appendf(out, "\x1b[=%du", s.flags[0])
 	}
@@ -189,7 +189,7 @@ func (s keyFlagStack) appendSet(out []byte) []byte {
 	return out
 }
 
-func (s keyFlagStack) appendReset(out []byte) []byte {
+func (s kittyKeyFlagStack) appendReset(out []byte) []byte {
 	if s.depth > 0 {
 		out = fmt.Appendf(out, "\x1b[<%du", s.depth)
 	}

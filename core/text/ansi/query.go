@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// Query is a request to which a terminal responds with input. Its value is the form of that reply, after the ESC. In a control
+// TerminalQuery is a request to which a terminal responds with input. Its value is the form of that reply, after the ESC. In a control
 // sequence, "*" stands for numeric parameters. For a control string, the value is only the beginning.
-type Query string
+type TerminalQuery string
 
 // The queries that programs commonly wait for.
 const (
-	noQuery         Query = ""
-	CursorQuery     Query = "[*R"
-	StatusQuery     Query = "[*n"
-	AttributesQuery Query = "[?*c"
-	VersionQuery    Query = "[>*c"  // the secondary device attributes
-	FocusQuery      Query = "focus" // enables focus reports, which are not replies
+	noQuery            TerminalQuery = ""
+	CursorQuery        TerminalQuery = "[*R"
+	StatusQuery        TerminalQuery = "[*n"
+	AttributesQuery    TerminalQuery = "[?*c"
+	VersionQuery       TerminalQuery = "[>*c"  // the secondary device attributes
+	EnableFocusReports TerminalQuery = "focus" // enables focus reports, which are not replies
 )
 
 // fixedQueries maps control sequences, without ESC [, to their replies.
-var fixedQueries = map[string]Query{
+var fixedQueries = map[string]TerminalQuery{
 	"6n": CursorQuery, "5n": StatusQuery, "?6n": "[?*R",
 	"c": AttributesQuery, "0c": AttributesQuery, ">c": VersionQuery, ">0c": VersionQuery, "=c": "P!|", "=0c": "P!|",
 	">q": "P>|", ">0q": "P>|", // the terminal's name
@@ -37,8 +37,8 @@ const (
 	FocusOut = "\x1b[O"
 )
 
-// queryOf classifies a control sequence.
-func queryOf(parameters []byte, final byte) Query {
+// queryOfCSI classifies a control sequence.
+func queryOfCSI(parameters []byte, final byte) TerminalQuery {
 	isPrivate := len(parameters) > 0 && parameters[0] == '?'
 	if !isPrivate && strings.IndexByte("ncqtp", final) < 0 { // most output sets colors or moves the cursor
 		return noQuery
@@ -47,26 +47,26 @@ func queryOf(parameters []byte, final byte) Query {
 	text := string(parameters)
 	switch mode, asksMode := strings.CutSuffix(text, "$"); {
 	case asksMode && final == 'p':
-		return Query("[" + mode + ";*$y")
+		return TerminalQuery("[" + mode + ";*$y")
 	case final == 'S': // graphics attributes
 		return "[?*S"
 	case final == 'h' && slices.Contains(strings.Split(text[1:], ";"), "1004"):
-		return FocusQuery
+		return EnableFocusReports
 	}
 
 	return fixedQueries[text+string(final)]
 }
 
-// queriesOfString classifies a control string, which can hold several queries.
-func queriesOfString(introducer byte, text string) (queries []Query) {
+// queriesOfControlString classifies a control string, which can hold several queries.
+func queriesOfControlString(introducer byte, text string) (queries []TerminalQuery) {
 	fields := strings.Split(text, ";")
 	switch {
 	case introducer == 'P' && strings.HasPrefix(text, "$q"): // a setting
-		return []Query{"P*$r"}
+		return []TerminalQuery{"P*$r"}
 	case introducer == 'P' && strings.HasPrefix(text, "+q"): // terminfo capabilities
-		return slices.Repeat([]Query{"P*+r"}, len(fields))
+		return slices.Repeat([]TerminalQuery{"P*+r"}, len(fields))
 	case introducer == '_' && strings.HasPrefix(text, "G") && strings.Contains(fields[0], "a=q"): // kitty's graphics
-		return []Query{"_G"}
+		return []TerminalQuery{"_G"}
 	case introducer != ']':
 		return nil
 	}
@@ -76,9 +76,9 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 		switch {
 		case field != "?":
 		case code == 4, code == 5, code == 52: // the palette and the clipboard
-			queries = append(queries, Query("]"+fields[0]+";"))
+			queries = append(queries, TerminalQuery("]"+fields[0]+";"))
 		case code >= 10 && code <= 19: // each further field means the next color
-			queries = append(queries, Query("]"+strconv.Itoa(code+i)+";"))
+			queries = append(queries, TerminalQuery("]"+strconv.Itoa(code+i)+";"))
 		}
 	}
 
@@ -87,7 +87,7 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 
 // MatchReply returns the length of the reply to q at the start of the input, or 0. isCut says that the input ends inside what could
 // be that reply. Escape alone or with one more byte is always a key.
-func (q Query) MatchReply(input []byte) (size int, isCut bool) {
+func (q TerminalQuery) MatchReply(input []byte) (size int, isCut bool) {
 	if len(input) < 3 || input[0] != Escape {
 		return 0, false
 	}
@@ -124,9 +124,9 @@ func (q Query) MatchReply(input []byte) (size int, isCut bool) {
 	return 0, false
 }
 
-// FixedAnswer returns the response of a VT100, which claims no feature that the user's terminal might not have. It returns ""
+// VT100Reply returns the response of a VT100, which claims no feature that the user's terminal might not have. It returns ""
 // if the response depends on the terminal's state.
-func (q Query) FixedAnswer() string {
+func (q TerminalQuery) VT100Reply() string {
 	switch q {
 	case StatusQuery:
 		return "\x1b[0n"

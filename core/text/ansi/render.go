@@ -8,21 +8,21 @@ import (
 	"unicode"
 )
 
-// Truncated reports whether old lines were dropped from the scrollback.
-func (s *Screen) Truncated() bool {
+// ScrollbackTruncated reports whether old lines were dropped from the scrollback.
+func (s *Screen) ScrollbackTruncated() bool {
 	s.scrollback.trim()
 	return s.scrollback.truncated
 }
 
-// Repaint returns output that shows the scrollback and the screen in a terminal of the same size, and restores the cursor
+// RenderInline returns output that shows the scrollback and the screen in a terminal of the same size, and restores the cursor
 // and the modes. It starts on the terminal's current line, and erases nothing above it.
-func (s *Screen) Repaint() []byte {
+func (s *Screen) RenderInline() []byte {
 	return s.render(s.main.rowsWithTextOrCursor(), s.tracker.Modes.UsesAlternateScreen())
 }
 
-// Snapshot is like Repaint, but also restores the position of each row, by scrolling the terminal's earlier text out of the
+// RenderFullWindow is like RenderInline, but also restores the position of each row, by scrolling the terminal's earlier text out of the
 // window. A program that addresses rows would otherwise draw over that text.
-func (s *Screen) Snapshot() []byte { return s.render(s.rows, true) }
+func (s *Screen) RenderFullWindow() []byte { return s.render(s.rows, true) }
 
 // StyledText returns output that prints the scrollback and the screen in color, for a program that has exited. If the
 // alternate screen is in use, its text follows the rest.
@@ -76,13 +76,13 @@ func (s *Screen) appendRows(out []byte, g *grid, from, to int) []byte {
 func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	out := s.appendRows(s.scrollbackText(), &s.main, 0, mainRows)
 	last := position{mainRows - 1, len(s.main.rows[mainRows-1].cells)}
-	out = s.appendCursor(out, &s.main, last)
-	out = append(out, s.tracker.Modes.SetSequences()...)
+	out = s.appendCursorRestore(out, &s.main, last)
+	out = append(out, s.tracker.Modes.RestoreSequences()...)
 	if s.tracker.Modes.UsesAlternateScreen() {
 		for i, r := range s.alternate.rows {
 			out = appendCells(fmt.Appendf(out, "\x1b[%dH", i+1), r.cells)
 		}
-		out = s.appendCursor(append(out, '\r'), &s.alternate, position{row: s.rows - 1})
+		out = s.appendCursorRestore(append(out, '\r'), &s.alternate, position{row: s.rows - 1})
 	}
 
 	if hasRegion := s.scrollTop > 0 || s.scrollBottom < s.rows-1; hasRegion && withRegion {
@@ -92,7 +92,7 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	}
 
 	if s.currentStyle != (style{}) {
-		out = s.currentStyle.appendSet(out)
+		out = s.currentStyle.appendSGR(out)
 	}
 	if s.lineDrawing {
 		out = append(out, "\x1b(0"...)
@@ -104,8 +104,8 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	return out
 }
 
-// appendCursor restores the saved cursor and the cursor, starting from the end of the last printed row.
-func (s *Screen) appendCursor(out []byte, g *grid, at position) []byte {
+// appendCursorRestore restores the saved cursor and the cursor, starting from the end of the last printed row.
+func (s *Screen) appendCursorRestore(out []byte, g *grid, at position) []byte {
 	if g.hasSavedCursor && g.savedCursor.row <= at.row {
 		out = append(s.appendMove(out, g, at, g.savedCursor), "\x1b7"...)
 		at = g.savedCursor
@@ -165,8 +165,8 @@ func (s *Screen) Resize(rows, cols int) {
 func (s *Screen) rewrapInto(next *Screen) {
 	g := &s.main
 	hadScrollback := len(s.scrollback.text) > 0
-	kept := s.scrollback.startOfLast(next.rows)
-	next.Scan(s.scrollback.text[kept:])
+	kept := s.scrollback.offsetOfLastLines(next.rows)
+	next.FeedOutput(s.scrollback.text[kept:])
 
 	reached := g.rowsWithTextOrCursor()
 	cursorRow := g.rows[g.cursor.row]
@@ -176,16 +176,16 @@ func (s *Screen) rewrapInto(next *Screen) {
 	}
 	text := s.appendRows(nil, g, 0, reached)
 	after := len(s.appendRows(nil, g, g.cursor.row, reached))
-	next.Scan(appendCells(slices.Clone(text[:len(text)-after]), cursorRow.cells[:split]))
+	next.FeedOutput(appendCells(slices.Clone(text[:len(text)-after]), cursorRow.cells[:split]))
 	cursor := next.main.cursor
 	cursor.col = min(cursor.col+g.cursor.col-split, next.cols)
 	scrolled := next.scrollback.rowsAdded
 
-	next.Scan(appendCells(nil, cursorRow.cells[split:]))
-	next.Scan(text[len(text)-after+len(appendCells(nil, cursorRow.cells)):])
+	next.FeedOutput(appendCells(nil, cursorRow.cells[split:]))
+	next.FeedOutput(text[len(text)-after+len(appendCells(nil, cursorRow.cells)):])
 	if hadScrollback { // keep the empty rows of a cleared screen
 		empty := s.rows - reached - max(s.rows-next.rows, 0)
-		next.Scan([]byte(strings.Repeat("\n", max(empty, 0))))
+		next.FeedOutput([]byte(strings.Repeat("\n", max(empty, 0))))
 	}
 	cursor.row = max(cursor.row-(next.scrollback.rowsAdded-scrolled), 0)
 	next.main.cursor = cursor

@@ -19,7 +19,7 @@ const (
 // Where terminals differ, it behaves like tmux. It ignores images, links and tab stops, and answers no queries.
 //
 // The invariant: the result does not depend on how the output is split into writes, and a new Screen of the same size
-// that is given a Snapshot continues like the original. A Screen is not safe for concurrent use.
+// that is given a RenderFullWindow continues like the original. A Screen is not safe for concurrent use.
 type Screen struct {
 	// LineFeedImpliesReturn makes a line feed also return the cursor, for output that was not written to a terminal.
 	LineFeedImpliesReturn bool
@@ -32,7 +32,7 @@ type Screen struct {
 	lineDrawing             bool   // the DEC graphics character set is selected
 	lastChar                rune   // for the "repeat" command
 	partialChar             []byte // the start of a UTF-8 sequence
-	sequenceSize            int    // how many bytes of the current escape sequence have been read
+	pendingSequenceBytes    int    // how many bytes of the current escape sequence have been read
 	scrollback              scrollback
 }
 
@@ -82,8 +82,8 @@ func (s *Screen) Cursor() (row, col int) {
 	return cursor.row + 1, min(cursor.col+1, s.cols)
 }
 
-// PendingBytes returns how many of the last bytes belong to an incomplete character or escape sequence.
-func (s *Screen) PendingBytes() int { return len(s.partialChar) + s.sequenceSize }
+// IncompleteTailLen returns how many of the last bytes belong to an incomplete character or escape sequence.
+func (s *Screen) IncompleteTailLen() int { return len(s.partialChar) + s.pendingSequenceBytes }
 
 func (s *Screen) activeGrid() *grid {
 	if s.tracker.Modes.UsesAlternateScreen() {
@@ -92,8 +92,8 @@ func (s *Screen) activeGrid() *grid {
 	return &s.main
 }
 
-// Scan reads the next piece of output.
-func (s *Screen) Scan(output []byte) {
+// FeedOutput reads the next piece of output.
+func (s *Screen) FeedOutput(output []byte) {
 	for len(output) > 0 {
 		b := output[0]
 		read := 1
@@ -102,7 +102,7 @@ func (s *Screen) Scan(output []byte) {
 			s.partialChar = s.partialChar[:0]
 			read = 0
 		case s.tracker.InSequence() || b < ' ':
-			s.scanControl(b)
+			s.scanControlByte(b)
 		case b >= utf8.RuneSelf:
 			s.scanUTF8(b)
 		case b == del:
@@ -143,7 +143,7 @@ func (s *Screen) printASCII(output []byte) int {
 		return 1
 	}
 
-	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, n)
+	cells := g.rows[g.cursor.row].cellsToOverwrite(g.cursor.col, n)
 	for i, b := range output[:n] {
 		cells[i] = cell{char: rune(b), style: s.currentStyle}
 	}
@@ -159,20 +159,20 @@ func (s *Screen) print(char rune) {
 	g := s.activeGrid()
 	size := runeWidth(char)
 	if size == 0 {
-		g.rows[g.cursor.row].addMark(g.cursor.col, char)
+		g.rows[g.cursor.row].addCombiningMark(g.cursor.col, char)
 		return
 	}
 
 	if g.cursor.col+size > s.cols {
 		g.cursor.col = s.cols - size
-		if s.tracker.Modes.wraps() {
+		if s.tracker.Modes.autoWraps() {
 			g.rows[g.cursor.row].wrapped = true
 			s.lineFeed()
 			g.cursor.col = 0
 		}
 	}
 
-	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, size)
+	cells := g.rows[g.cursor.row].cellsToOverwrite(g.cursor.col, size)
 	clear(cells)
 	cells[0] = cell{char: char, style: s.currentStyle}
 	g.cursor.col += size
@@ -194,8 +194,8 @@ func runeWidth(char rune) int {
 	return 1
 }
 
-// overwrite returns n cells from col on, which the caller must fill.
-func (r *row) overwrite(col, n int) []cell {
+// cellsToOverwrite returns n cells from col on, which the caller must fill.
+func (r *row) cellsToOverwrite(col, n int) []cell {
 	r.eraseWideChar(col)
 	r.eraseWideChar(col + n)
 	for len(r.cells) < col {
@@ -215,8 +215,8 @@ func (r *row) eraseWideChar(col int) {
 	}
 }
 
-// addMark attaches a combining character to the character before col.
-func (r *row) addMark(col int, mark rune) {
+// addCombiningMark attaches a combining character to the character before col.
+func (r *row) addCombiningMark(col int, mark rune) {
 	if col == 0 || col > len(r.cells) {
 		return
 	}
@@ -247,7 +247,7 @@ func (r *row) erase(col, n int) {
 		r.eraseFrom(col)
 		return
 	}
-	cells := r.overwrite(col, n)
+	cells := r.cellsToOverwrite(col, n)
 	for i := range cells {
 		cells[i] = blank
 	}

@@ -17,7 +17,7 @@ import (
 // screenAfter expands ^ to Escape and | to a line ending.
 func screenAfter(rows, cols int, output string) *Screen {
 	s := NewScreen(rows, cols)
-	s.Scan([]byte(strings.NewReplacer("^", "\x1b", "|", "\r\n").Replace(output)))
+	s.FeedOutput([]byte(strings.NewReplacer("^", "\x1b", "|", "\r\n").Replace(output)))
 	return s
 }
 
@@ -64,7 +64,7 @@ func TestRepaint(t *testing.T) {
 	} {
 		s := screenAfter(4, 10, c.output)
 		s.Resize(4, c.cols)
-		if got := strings.NewReplacer("\x1b", "^", "\r\n", "|").Replace(string(s.Repaint())); got != c.want {
+		if got := strings.NewReplacer("\x1b", "^", "\r\n", "|").Replace(string(s.RenderInline())); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -72,13 +72,13 @@ func TestRepaint(t *testing.T) {
 
 func TestScrollbackLimits(t *testing.T) {
 	const rows = 4
-	if screenAfter(rows, 10, strings.Repeat("x|", ScrollbackLines+rows-1)).Truncated() {
+	if screenAfter(rows, 10, strings.Repeat("x|", MaxScrollbackLines+rows-1)).ScrollbackTruncated() {
 		t.Error("truncated at the limit")
 	}
-	if !screenAfter(rows, 10, strings.Repeat("x|", ScrollbackLines+rows)).Truncated() {
+	if !screenAfter(rows, 10, strings.Repeat("x|", MaxScrollbackLines+rows)).ScrollbackTruncated() {
 		t.Error("not truncated above the limit")
 	}
-	if s := screenAfter(rows, 10, strings.Repeat("界", scrollbackBytes)); len(s.PlainText()) > scrollbackBytes+100 || !s.Truncated() {
+	if s := screenAfter(rows, 10, strings.Repeat("界", maxScrollbackBytes)); len(s.PlainText()) > maxScrollbackBytes+100 || !s.ScrollbackTruncated() {
 		t.Errorf("one long line leaves %d bytes", len(s.PlainText()))
 	}
 }
@@ -91,18 +91,18 @@ func FuzzScreen(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, output string, rows, cols uint8) {
 		whole, split := NewScreen(4, 10), NewScreen(4, 10)
-		whole.Scan([]byte(output))
+		whole.FeedOutput([]byte(output))
 		for _, b := range []byte(output) {
-			split.Scan([]byte{b})
+			split.FeedOutput([]byte{b})
 		}
 
-		if !bytes.Equal(whole.Snapshot(), split.Snapshot()) {
-			t.Errorf("whole %q, split %q", whole.Snapshot(), split.Snapshot())
+		if !bytes.Equal(whole.RenderFullWindow(), split.RenderFullWindow()) {
+			t.Errorf("whole %q, split %q", whole.RenderFullWindow(), split.RenderFullWindow())
 		}
 
 		whole.Resize(int(rows), int(cols))
-		whole.Scan([]byte(output))
-		whole.Repaint()
+		whole.FeedOutput([]byte(output))
+		whole.RenderInline()
 		whole.PlainText()
 	})
 }
@@ -133,19 +133,19 @@ func recorded(t *testing.T) map[string][]byte {
 func TestSnapshotContinuesLikeOriginal(t *testing.T) {
 	for name, output := range recorded(t) {
 		original, restored := NewScreen(24, 80), NewScreen(24, 80)
-		original.Scan(output)
+		original.FeedOutput(output)
 		for read := 0; read < len(output); {
 			end := min(read+331, len(output))
-			restored.Scan(output[read:end])
+			restored.FeedOutput(output[read:end])
 			if read = end; end < len(output) {
-				read -= restored.PendingBytes()
+				read -= restored.IncompleteTailLen()
 			}
-			snapshot := restored.Snapshot()
+			snapshot := restored.RenderFullWindow()
 			restored = NewScreen(24, 80)
-			restored.Scan(snapshot)
+			restored.FeedOutput(snapshot)
 		}
 
-		if got, want := restored.Repaint(), original.Repaint(); !bytes.Equal(got, want) {
+		if got, want := restored.RenderInline(), original.RenderInline(); !bytes.Equal(got, want) {
 			t.Errorf("%s: got\n%q\nwant\n%q", name, got, want)
 		}
 	}
@@ -183,7 +183,7 @@ func tmuxText(t *testing.T, output []byte, cols, finalCols int) string {
 		lines = append(lines, strings.TrimRight(line, " \n"))
 	}
 
-	return strings.Join(lines[max(len(lines)-ScrollbackLines, 0):], "\n")
+	return strings.Join(lines[max(len(lines)-MaxScrollbackLines, 0):], "\n")
 }
 
 func TestRepaintShowsSameTextAsTmux(t *testing.T) {
@@ -202,9 +202,9 @@ func TestRepaintShowsSameTextAsTmux(t *testing.T) {
 		for _, cols := range []int{80, 50} {
 			t.Run(fmt.Sprint(name, " ", cols), func(t *testing.T) {
 				s := NewScreen(24, 80)
-				s.Scan(output)
+				s.FeedOutput(output)
 				s.Resize(24, cols)
-				got, want := tmuxText(t, s.Repaint(), cols, cols), tmuxText(t, output, 80, cols)
+				got, want := tmuxText(t, s.RenderInline(), cols, cols), tmuxText(t, output, 80, cols)
 				if got != want || want == "" {
 					t.Errorf("got\n%.4000s\nwant\n%.4000s", got, want)
 				}

@@ -8,8 +8,8 @@ import (
 
 // A Screen keeps this much of the text that has scrolled away.
 const (
-	ScrollbackLines = 2000
-	scrollbackBytes = 512 << 10
+	MaxScrollbackLines = 2000
+	maxScrollbackBytes = 512 << 10
 )
 
 const newline = "\r\n"
@@ -27,15 +27,15 @@ func (h *scrollback) add(cells []cell, continues bool) {
 	if !continues {
 		h.text = append(h.text, newline...)
 	}
-	if len(h.text) > 2*scrollbackBytes {
+	if len(h.text) > 2*maxScrollbackBytes {
 		h.trim()
 	}
 }
 
 // trim drops what exceeds the limits.
 func (h *scrollback) trim() {
-	from := h.startOfLast(ScrollbackLines)
-	if earliest := len(h.text) - scrollbackBytes; from < earliest {
+	from := h.offsetOfLastLines(MaxScrollbackLines)
+	if earliest := len(h.text) - maxScrollbackBytes; from < earliest {
 		from = earliest + SafeStartOffset(h.text[earliest:])
 	}
 	if from > 0 {
@@ -44,8 +44,8 @@ func (h *scrollback) trim() {
 	}
 }
 
-// startOfLast returns the offset of the last n complete lines.
-func (h *scrollback) startOfLast(n int) int {
+// offsetOfLastLines returns the offset of the last n complete lines.
+func (h *scrollback) offsetOfLastLines(n int) int {
 	end := len(h.text)
 	for range n + 1 {
 		if end = bytes.LastIndexByte(h.text[:end], '\n'); end < 0 {
@@ -77,7 +77,7 @@ func appendCells(out []byte, cells []cell) []byte {
 
 		if c.style != pen {
 			pen = c.style
-			out = pen.appendSet(out)
+			out = pen.appendSGR(out)
 		}
 
 		out = utf8.AppendRune(out, c.char)
@@ -89,7 +89,7 @@ func appendCells(out []byte, cells []cell) []byte {
 	}
 
 	if pen != (style{}) {
-		out = style{}.appendSet(out)
+		out = style{}.appendSGR(out)
 	}
 
 	return out

@@ -24,13 +24,13 @@ const (
 
 // SGR codes that are followed by a color.
 const (
-	setForeground = 38
-	setBackground = 48
-	setUnderline  = 58
+	setForeground     = 38
+	setBackground     = 48
+	setUnderlineColor = 58
 )
 
-// apply interprets the parameters of an SGR sequence.
-func (st *style) apply(parameters string) {
+// applySGR interprets the parameters of an SGR sequence.
+func (st *style) applySGR(parameters string) {
 	for more := true; more; {
 		var field string
 		field, parameters, more = strings.Cut(parameters, ";")
@@ -39,7 +39,7 @@ func (st *style) apply(parameters string) {
 
 		var chosen color
 		switch {
-		case code != setForeground && code != setBackground && code != setUnderline:
+		case code != setForeground && code != setBackground && code != setUnderlineColor:
 		case hasDetails:
 			chosen, _, _ = cutColor(strings.Replace(details, "::", ":", 1), ":")
 		default:
@@ -49,7 +49,7 @@ func (st *style) apply(parameters string) {
 		if code == 4 && details == "0" {
 			code = 24 // no underline
 		}
-		st.set(code, chosen)
+		st.applySGRCode(code, chosen)
 	}
 }
 
@@ -73,7 +73,7 @@ func cutColor(list, separator string) (chosen color, rest string, more bool) {
 	return kind<<24 | chosen, rest, more
 }
 
-func (st *style) set(code int, chosen color) {
+func (st *style) applySGRCode(code int, chosen color) {
 	switch tens, ones := code/10, code%10; {
 	case code == 0:
 		*st = style{}
@@ -94,20 +94,20 @@ func (st *style) set(code int, chosen color) {
 	}
 }
 
-// appendSet appends the sequence that selects this style, whatever the current one is.
-func (st style) appendSet(out []byte) []byte {
+// appendSGR appends the sequence that selects this style, whatever the current one is.
+func (st style) appendSGR(out []byte) []byte {
 	out = append(out, "\x1b[0"...)
 	for code := range byte(10) {
 		if st.attributes&(1<<code) != 0 {
 			out = append(out, ';', '0'+code)
 		}
 	}
-	out = st.foreground.appendSet(out, setForeground)
-	out = st.background.appendSet(out, setBackground)
+	out = st.foreground.appendSGRParams(out, setForeground)
+	out = st.background.appendSGRParams(out, setBackground)
 	return append(out, 'm')
 }
 
-func (c color) appendSet(out []byte, code int) []byte {
+func (c color) appendSGRParams(out []byte, code int) []byte {
 	switch {
 	case c == 0:
 		return out

@@ -1,7 +1,7 @@
 // Package ansi reads the escape sequences between a program and its terminal: modes, titles and alerts in the output,
-// and keys in the input. The sources are ECMA-48, "XTerm ControlKey Sequences" and kitty's keyboard protocol.
+// and keys in the input. The sources are ECMA-48, "XTerm Control Sequences" and kitty's keyboard protocol.
 //
-// The invariant: after any output, Modes.ResetSequences takes a terminal to its default modes, and Modes.SetSequences takes it back.
+// The invariant: after any output, Modes.ResetSequences takes a terminal to its default modes, and Modes.RestoreSequences takes it back.
 // It does not matter how the output is split into writes, and a Tracker's memory is bounded.
 //
 // A Tracker is cheap enough for live output. It knows neither the cursor's position nor the text; a Screen adds those.
@@ -26,30 +26,30 @@ const (
 	del        = 0x7f
 )
 
-// maxSequence is how many bytes of a sequence a Tracker keeps. It cuts longer titles and notifications.
-const maxSequence = 256
+// maxSequenceBytes is how many bytes of a sequence a Tracker keeps. It cuts longer titles and notifications.
+const maxSequenceBytes = 256
 
-// Bell is the Tracker.Alert for a bell.
-const Bell = "bell"
+// BellAlert is the Tracker.LastAlert for a bell.
+const BellAlert = "bell"
 
 type parserState uint8
 
 const (
 	inText parserState = iota
 	afterEscape
-	inCSI    // after ESC [
-	inOSC    // after ESC ]
-	inString // in any other control string, such as an image
+	inCSI           // after ESC [
+	inOSC           // after ESC ]
+	inControlString // in any other control string, such as an image
 )
 
 // Tracker follows a program's output. The zero value is ready. It is not safe for concurrent use.
 type Tracker struct {
 	Modes Modes
 	Title string
-	// Alert is the text of the last desktop notification, or else Bell after a bell. The caller clears it.
-	Alert string
-	// OnQuery, if set, is called by Scan with each query, and the length of the output up to its end.
-	OnQuery func(query Query, end int)
+	// LastAlert is the text of the last desktop notification, or else BellAlert after a bell. The caller clears it.
+	LastAlert string
+	// OnQuery, if set, is called by FeedOutput with each query, and the length of the output up to its end.
+	OnQuery func(query TerminalQuery, end int)
 
 	state               parserState
 	introducer          byte   // the byte after ESC
@@ -71,8 +71,8 @@ func (t *Tracker) IncompleteSequence() []byte {
 	return nil
 }
 
-// Scan reads the next piece of output.
-func (t *Tracker) Scan(output []byte) {
+// FeedOutput reads the next piece of output.
+func (t *Tracker) FeedOutput(output []byte) {
 	if t.state == inText && bytes.IndexByte(output, Escape) < 0 && bytes.IndexByte(output, bell) < 0 {
 		return
 	}
@@ -90,14 +90,14 @@ func (t *Tracker) Scan(output []byte) {
 
 // reportQueries calls OnQuery if the next byte completes a query.
 func (t *Tracker) reportQueries(next byte, end int) {
-	isString := t.state == inOSC || t.state == inString
+	isString := t.state == inOSC || t.state == inControlString
 	switch {
 	case t.state == inCSI && next >= '@':
-		if query := queryOf(t.sequence, next); query != noQuery {
+		if query := queryOfCSI(t.sequence, next); query != noQuery {
 			t.OnQuery(query, end)
 		}
 	case isString && (next == bell || next == Escape):
-		for _, query := range queriesOfString(t.introducer, string(t.sequence)) {
+		for _, query := range queriesOfControlString(t.introducer, string(t.sequence)) {
 			t.OnQuery(query, end)
 		}
 	}
@@ -106,25 +106,25 @@ func (t *Tracker) reportQueries(next byte, end int) {
 func (t *Tracker) scanByte(b byte) {
 	switch {
 	case b == Escape:
-		t.endString()
+		t.finishOSC()
 		t.state = afterEscape
 		t.sequence = t.sequence[:0]
 	case b == Cancel, b == substitute:
 		t.state = inText
-	case b == bell && (t.state == inOSC || t.state == inString):
-		t.endString()
+	case b == bell && (t.state == inOSC || t.state == inControlString):
+		t.finishOSC()
 		t.state = inText
 	case b == bell:
-		t.Alert = cmp.Or(t.Alert, Bell)
+		t.LastAlert = cmp.Or(t.LastAlert, BellAlert)
 	case b < ' ':
 	case t.state == afterEscape && b >= '0':
 		t.endEscape(b)
 	case t.state == inCSI && b >= '@':
 		t.state = inText
-		if len(t.sequence) < maxSequence {
-			t.Modes.apply(t.sequence, b)
+		if len(t.sequence) < maxSequenceBytes {
+			t.Modes.applyCSI(t.sequence, b)
 		}
-	case len(t.sequence) < maxSequence:
+	case len(t.sequence) < maxSequenceBytes:
 		t.sequence = append(t.sequence, b)
 	}
 }
@@ -142,7 +142,7 @@ func (t *Tracker) endEscape(final byte) {
 	case ']':
 		t.state = inOSC
 	case 'P', '_', '^', 'X':
-		t.state = inString
+		t.state = inControlString
 	case '=', '>':
 		t.Modes.applicationKeypad = final == '='
 	case 'c':
@@ -150,7 +150,7 @@ func (t *Tracker) endEscape(final byte) {
 	}
 }
 
-func (t *Tracker) endString() {
+func (t *Tracker) finishOSC() {
 	if t.state != inOSC {
 		return
 	}
@@ -161,9 +161,9 @@ func (t *Tracker) endString() {
 	case code == "0", code == "2":
 		t.Title = text
 	case code == "9" && parseParameter(first) == 0: // a number selects another function, such as a progress bar
-		t.Alert = cmp.Or(text, Bell)
+		t.LastAlert = cmp.Or(text, BellAlert)
 	case code == "777" && first == "notify":
-		t.Alert = cmp.Or(strings.Replace(rest, ";", ": ", 1), Bell)
+		t.LastAlert = cmp.Or(strings.Replace(rest, ";", ": ", 1), BellAlert)
 	case code == "99":
 		t.addNotificationPart(strings.Split(first, ":"), rest)
 	}
@@ -182,12 +182,12 @@ func (t *Tracker) addNotificationPart(metadata []string, payload string) {
 	}
 
 	isText := payload != "" && !has("p=icon") && !has("p=buttons")
-	if isText && len(t.partialNotification) < maxSequence {
+	if isText && len(t.partialNotification) < maxSequenceBytes {
 		t.partialNotification = strings.TrimPrefix(t.partialNotification+": "+payload, ": ")
 	}
 
 	if !has("d=0") {
-		t.Alert = cmp.Or(t.partialNotification, Bell)
+		t.LastAlert = cmp.Or(t.partialNotification, BellAlert)
 		t.partialNotification = ""
 	}
 }

@@ -10,18 +10,18 @@ import (
 
 // Limits of Expand.
 const (
-	MaxNames = 100_000
-	maxWord  = 1 << 20 // bytes
-	maxName  = 1 << 10 // bytes, before its ranges are expanded
+	MaxNames     = 100_000
+	maxWordBytes = 1 << 20 // bytes
+	maxNameBytes = 1 << 10 // bytes, before its ranges are expanded
 )
 
 var errTooMany = fmt.Errorf("it expands to more than %d names", MaxNames)
 
-// IsSet reports whether a word has a range, a list or a pattern.
-func IsSet(word string) bool { return strings.ContainsAny(word, "[],*?") }
+// HasSetSyntax reports whether a word has a range, a list or a pattern.
+func HasSetSyntax(word string) bool { return strings.ContainsAny(word, "[],*?") }
 
-// IsPattern reports whether a name from Expand has a wildcard.
-func IsPattern(name string) bool { return strings.ContainsAny(name, "*?") }
+// HasWildcard reports whether a name from Expand has a wildcard.
+func HasWildcard(name string) bool { return strings.ContainsAny(name, "*?") }
 
 // Match reports whether a name fits a name or a pattern from Expand. "*" stands for any text, and "?" for one character.
 func Match(pattern, name string) bool {
@@ -32,7 +32,7 @@ func Match(pattern, name string) bool {
 // Expand returns the names in a word. Commas separate names. Brackets hold numbers and ranges, such as [1-3,5] or
 // [01:12], or a range of letters. Wildcards stay.
 func Expand(word string) ([]string, error) {
-	if len(word) > maxWord {
+	if len(word) > maxWordBytes {
 		return nil, errors.New("it is too long")
 	}
 
@@ -62,7 +62,7 @@ func Expand(word string) ([]string, error) {
 		if int64(len(all))+int64(len(names))*int64(len(values)) > MaxNames {
 			return nil, errTooMany
 		}
-		if len(names[0])+len(text) > maxName {
+		if len(names[0])+len(text) > maxNameBytes {
 			return nil, errors.New("it contains a name that is too long")
 		}
 
@@ -113,7 +113,7 @@ func expandRanges(list string) ([]string, error) {
 // parseRangeBounds returns the ends of a range, and the format of its values. The format is "" if the ends are malformed.
 func parseRangeBounds(from, to string) (first, last int, format string) {
 	isLetter := func(s string) bool { return len(s) == 1 && s[0] >= 'a' && s[0] <= 'z' }
-	isNumber := func(s string) bool { return s != "" && leadingDigits(s) == len(s) && len(s) <= maxDigits }
+	isNumber := func(s string) bool { return s != "" && countLeadingDigits(s) == len(s) && len(s) <= maxDigits }
 	switch {
 	case isLetter(from) && isLetter(to):
 		return int(from[0]), int(to[0]), "%c"

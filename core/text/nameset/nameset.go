@@ -1,6 +1,6 @@
 // Package nameset sorts, folds and expands the names of machines, in the notation of ClusterShell: web-[1-3,5].
 //
-// Expand reads what Fold writes, so a user can paste one command's summary into the next command.
+// Expand reads what FoldIntoRanges writes, so a user can paste one command's summary into the next command.
 //
 // The package must not know where names come from.
 package nameset
@@ -15,8 +15,8 @@ import (
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// leadingDigits returns the length of the run of digits at the start of s.
-func leadingDigits(s string) int {
+// countLeadingDigits returns the length of the run of digits at the start of s.
+func countLeadingDigits(s string) int {
 	n := 0
 	for n < len(s) && isDigit(s[n]) {
 		n++
@@ -24,10 +24,10 @@ func leadingDigits(s string) int {
 	return n
 }
 
-// Compare orders names as people do: web-2 comes before web-10. It returns 0 only for equal names.
-func Compare(a, b string) int {
+// CompareNatural orders names as people do: web-2 comes before web-10. It returns 0 only for equal names.
+func CompareNatural(a, b string) int {
 	for x, y := a, b; x != "" && y != ""; {
-		n, m := leadingDigits(x), leadingDigits(y)
+		n, m := countLeadingDigits(x), countLeadingDigits(y)
 		if n == 0 || m == 0 {
 			if x[0] != y[0] {
 				return cmp.Compare(x[0], y[0])
@@ -55,8 +55,8 @@ const maxDigits = 9
 // stem is a name without its last number.
 type stem struct{ prefix, suffix string }
 
-// splitNumber returns the last number of a name, or "" if it has none that can be folded.
-func splitNumber(name string) (stem, string) {
+// splitLastNumber returns the last number of a name, or "" if it has none that can be folded.
+func splitLastNumber(name string) (stem, string) {
 	end := strings.LastIndexAny(name, "0123456789") + 1
 	start := end
 	for start > 0 && isDigit(name[start-1]) {
@@ -68,15 +68,15 @@ func splitNumber(name string) (stem, string) {
 	return stem{name[:start], name[end:]}, name[start:end]
 }
 
-// Fold returns the names as few words, sorted. Names that differ only in their last number share a word.
-func Fold(names []string) []string {
-	names = slices.Compact(slices.SortedFunc(slices.Values(names), Compare))
+// FoldIntoRanges returns the names as few words, sorted. Names that differ only in their last number share a word.
+func FoldIntoRanges(names []string) []string {
+	names = slices.Compact(slices.SortedFunc(slices.Values(names), CompareNatural))
 	var words []string
 	indexByStem := map[stem]int{} // in words
 
 	numbers := map[stem][]string{}
 	for _, name := range names {
-		s, number := splitNumber(name)
+		s, number := splitLastNumber(name)
 		if _, seen := indexByStem[s]; number == "" || !seen {
 			words = append(words, name)
 			if number != "" {
@@ -119,7 +119,7 @@ func formatRanges(numbers []string) string {
 
 // Summarize returns the folded names for a message. It names at most "most" words, and counts the others.
 func Summarize(names []string, most int) string {
-	words := Fold(names)
+	words := FoldIntoRanges(names)
 	if len(words) <= most {
 		return strings.Join(words, ",")
 	}

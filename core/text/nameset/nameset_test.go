@@ -10,7 +10,7 @@ func TestNamesSortNaturally(t *testing.T) {
 	want := strings.Fields("db web web-01 web-1 web-1a web-2 web-2-9 web-2-10 web-10 web-99999999999999999999 web-a web1")
 	for i, a := range want {
 		for j, b := range want {
-			if got := Compare(a, b); (got < 0) != (i < j) || (got == 0) != (i == j) {
+			if got := CompareNatural(a, b); (got < 0) != (i < j) || (got == 0) != (i == j) {
 				t.Errorf("Compare(%q, %q) is %d", a, b, got)
 			}
 		}
@@ -61,7 +61,7 @@ func FuzzExpandReadsWhatFoldWrites(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := Expand(strings.Join(Fold(names), ","))
+		again, err := Expand(strings.Join(FoldIntoRanges(names), ","))
 		sorted := func(s []string) []string { return slices.Compact(slices.Sorted(slices.Values(s))) }
 		if err == nil && !slices.Equal(sorted(names), sorted(again)) {
 			t.Errorf("%q became %q", names, again)

@@ -11,13 +11,13 @@ import (
 
 // NearlyMatches reports whether a name or a pattern would match a name if case and punctuation did not count.
 func NearlyMatches(pattern, name string) bool {
-	if !IsPattern(pattern) {
-		return lettersOf(pattern) == lettersOf(name) && sameNumbers(pattern, name)
+	if !HasWildcard(pattern) {
+		return lowerLettersOf(pattern) == lowerLettersOf(name) && sameNumbers(pattern, name)
 	}
 
 	have := numbersOf(name)
 	for number := range strings.FieldsFuncSeq(pattern, func(r rune) bool { return !strings.ContainsRune("0123456789*?", r) }) {
-		isWhole := !IsPattern(number) // an adjacent wildcard can continue the number
+		isWhole := !HasWildcard(number) // an adjacent wildcard can continue the number
 		if isWhole && !slices.Contains(have, strings.TrimLeft(number, "0")) {
 			return false
 		}
@@ -26,15 +26,15 @@ func NearlyMatches(pattern, name string) bool {
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
 	// A star beside - or _ stands for a further part of the name, so ci-* is not meant for ci. db1.* may well be meant for db1.
 	filled := strings.NewReplacer("-*", "?*", "_*", "?*", "*-", "*?", "*_", "*?").Replace(pattern)
-	return Match(keepOnly(filled, isSignificant), keepOnly(name, isSignificant)) && !splitsWord(pattern, name)
+	return Match(lowerAndFilter(filled, isSignificant), lowerAndFilter(name, isSignificant)) && !matchesPartialWord(pattern, name)
 }
 
-// splitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
+// matchesPartialWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
 // oldenburg or harold.
-func splitsWord(pattern, name string) bool {
+func matchesPartialWord(pattern, name string) bool {
 	words := wordsOf(name)
 	for part := range strings.SplitSeq(pattern, "*") {
-		letters := lettersOf(part)
+		letters := lowerLettersOf(part)
 		isDelimited := strings.TrimFunc(part, unicode.IsPunct) != part
 		if isDelimited && letters != "" && !strings.Contains(part, "?") && !spelledByWords(words, letters) {
 			return true
@@ -55,10 +55,10 @@ func spelledByWords(words []string, letters string) bool {
 	return false
 }
 
-// IsSimilarValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
+// IsSimilarLabelValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
 // abbreviate production.
-func IsSimilarValue(a, b string) bool {
-	short, long := lettersOf(a), lettersOf(b)
+func IsSimilarLabelValue(a, b string) bool {
+	short, long := lowerLettersOf(a), lowerLettersOf(b)
 	if len(short) > len(long) {
 		short, long = long, short
 	}
@@ -72,26 +72,26 @@ func IsSimilarValue(a, b string) bool {
 		return true
 	}
 
-	consonants := long[:1] + keepOnly(long[1:], func(r rune) bool { return !strings.ContainsRune("aeiou", r) })
+	consonants := long[:1] + lowerAndFilter(long[1:], func(r rune) bool { return !strings.ContainsRune("aeiou", r) })
 	return len(short) >= 3 && strings.HasPrefix(consonants, short)
 }
 
-// IsSimilarKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
-func IsSimilarKey(a, b string) bool {
+// IsSimilarLabelKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
+func IsSimilarLabelKey(a, b string) bool {
 	const longWord = 6
 	if !sameNumbers(a, b) {
 		return false
 	}
-	if lettersOf(a) == lettersOf(b) {
+	if lowerLettersOf(a) == lowerLettersOf(b) {
 		return true
 	}
 	cutA, cutB := strings.LastIndex(a, ".")+1, strings.LastIndex(b, ".")+1 // group.db is not a long word
-	wordA, wordB := lettersOf(a[cutA:]), lettersOf(b[cutB:])
-	return a[:cutA] == b[:cutB] && max(len(wordA), len(wordB)) >= longWord && isOneTypo(wordA, wordB)
+	wordA, wordB := lowerLettersOf(a[cutA:]), lowerLettersOf(b[cutB:])
+	return a[:cutA] == b[:cutB] && max(len(wordA), len(wordB)) >= longWord && withinOneTypo(wordA, wordB)
 }
 
-// isOneTypo reports whether at most one letter is added, missing, wrong, or swapped with its neighbor.
-func isOneTypo(a, b string) bool {
+// withinOneTypo reports whether at most one letter is added, missing, wrong, or swapped with its neighbor.
+func withinOneTypo(a, b string) bool {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}
@@ -118,9 +118,9 @@ func wordsOf(name string) []string {
 	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) })
 }
 
-func lettersOf(word string) string { return keepOnly(word, unicode.IsLetter) }
+func lowerLettersOf(word string) string { return lowerAndFilter(word, unicode.IsLetter) }
 
-// keepOnly converts a word to lower case, and removes the other characters.
-func keepOnly(word string, keeps func(rune) bool) string {
+// lowerAndFilter converts a word to lower case, and removes the other characters.
+func lowerAndFilter(word string, keeps func(rune) bool) string {
 	return strings.Join(strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return !keeps(r) }), "")
 }

@@ -12,7 +12,7 @@ type Set struct {
 func NewSet(words []string) Set {
 	s := Set{exact: map[string]bool{}}
 	for _, word := range words {
-		if IsPattern(word) {
+		if HasWildcard(word) {
 			s.patterns = append(s.patterns, word)
 		} else {
 			s.exact[word] = true

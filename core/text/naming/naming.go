@@ -23,28 +23,28 @@ const MaxLabels = 64
 // ErrTooManyLabels is the error for a change that would give a machine more than MaxLabels labels.
 var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
 
-// IntervalLabel is the key of the label that chooses a longer check-in interval for a machine (R9). The prefix keeps a
+// CheckInIntervalLabel is the key of the label that chooses a longer check-in interval for a machine (R9). The prefix keeps a
 // label that means something else from slowing a machine down.
-const IntervalLabel = "fleet.interval"
+const CheckInIntervalLabel = "fleet.interval"
 
 // UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each, and no release with --env-file.
 const UnconfirmedLabel = "unconfirmed"
 
-// SelfChosenName is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
-const SelfChosenName = "name"
+// UnconfirmedNameValue is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
+const UnconfirmedNameValue = "name"
 
-// ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
-const ReplacedLabel = "replaced-by"
+// ReplacedByLabel marks a machine whose place another one has taken. No release selects such a machine.
+const ReplacedByLabel = "replaced-by"
 
-// ReplacedPrefix returns the text that a replacement puts in front of the name of the old machine with this ID.
-func ReplacedPrefix(id string) string { return "old-" + id[max(0, len(id)-4):] + "-" }
+// ReplacedNamePrefix returns the text that a replacement puts in front of the name of the old machine with this ID.
+func ReplacedNamePrefix(id string) string { return "old-" + id[max(0, len(id)-4):] + "-" }
 
 // CheckName validates a machine's name.
 func CheckName(name string) error {
 	if err := wire.CheckName(name); err != nil {
 		return fmt.Errorf("name: %w", err)
 	}
-	return checkNoAddress(name)
+	return checkNotNetworkAddress(name)
 }
 
 // CheckLabelSyntax checks the characters and length of a label's key and value. The error says which of them is wrong.
@@ -70,7 +70,7 @@ func CheckLabels(labels map[string]string) error {
 		if err := CheckLabelSyntax(key, labels[key]); err != nil {
 			return err
 		}
-		if err := checkNoAddress(labels[key]); err != nil {
+		if err := checkNotNetworkAddress(labels[key]); err != nil {
 			return fmt.Errorf("label %s: %w", key, err)
 		}
 	}
@@ -82,24 +82,24 @@ func CheckLabels(labels map[string]string) error {
 		return err
 	}
 
-	if value, ok := labels[IntervalLabel]; ok {
-		_, err := ParseInterval(value)
+	if value, ok := labels[CheckInIntervalLabel]; ok {
+		_, err := ParseCheckInInterval(value)
 		return err
 	}
 
 	return nil
 }
 
-// ParseInterval parses the value of IntervalLabel. It returns 0 with an error.
-func ParseInterval(value string) (time.Duration, error) {
+// ParseCheckInInterval parses the value of CheckInIntervalLabel. It returns 0 with an error.
+func ParseCheckInInterval(value string) (time.Duration, error) {
 	d, err := time.ParseDuration(value)
 	if err != nil || d < time.Minute || d > wire.MaxCheckInInterval || d%time.Minute != 0 {
-		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", IntervalLabel, value)
+		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", CheckInIntervalLabel, value)
 	}
 	return d, nil
 }
 
-func checkNoAddress(word string) error {
+func checkNotNetworkAddress(word string) error {
 	if !redact.LooksLikeAddress(word) {
 		return nil
 	}
@@ -125,7 +125,7 @@ func suggestNonAddress(word string) string {
 }
 
 // ReservedLabels has the keys with the prefix "fleet." that mean something.
-var ReservedLabels = []string{releasestate.FreezeLabel, IntervalLabel, SilenceLabel, releasestate.WindowLabel}
+var ReservedLabels = []string{releasestate.FreezeLabel, CheckInIntervalLabel, SilenceLabel, releasestate.WindowLabel}
 
 // WarnOfUnknownLabel warns if a key has the prefix "fleet.", and means nothing.
 func WarnOfUnknownLabel(key string, notef func(string, ...any)) {

@@ -2,9 +2,9 @@ package naming
 
 import "strings"
 
-// Abbreviates reports whether a word can stand for a machine, as a prefix of its name or of its ID. A prefix of a name never
+// AbbreviatesMachine reports whether a word can stand for a machine, as a prefix of its name or of its ID. A prefix of a name never
 // ends inside a number, because db1 is another machine than db10. A prefix of an ID includes the underscore.
-func Abbreviates(word, name, id string) bool {
+func AbbreviatesMachine(word, name, id string) bool {
 	if strings.Contains(word, "_") && strings.HasPrefix(id, word) {
 		return true
 	}

@@ -4,7 +4,7 @@ import "testing"
 
 func TestPrefixNeverEndsInsideNumber(t *testing.T) {
 	for word, want := range map[string]bool{"db10.eu": true, "db10": true, "db": true, "db1": false, "m_a2": true, "m": false, "": false, "web": false} {
-		if got := Abbreviates(word, "db10.eu", "m_a23"); got != want {
+		if got := AbbreviatesMachine(word, "db10.eu", "m_a23"); got != want {
 			t.Errorf("%q: got %t", word, got)
 		}
 	}

@@ -29,7 +29,7 @@ func Parse(text string, zone *time.Location) (time.Time, error) {
 		return t, ErrFormat
 	}
 
-	if tz := os.Getenv("TZ"); !isKnownZone(tz) {
+	if tz := os.Getenv("TZ"); !isValidTZValue(tz) {
 		return time.Time{}, fmt.Errorf("cannot find the time zone TZ=%q; set TZ to a name such as Asia/Tokyo, or add the offset, as in %s+09:00",
 			tz, t.Format("2006-01-02T15:04"))
 	}
@@ -69,9 +69,9 @@ func parseAny(layouts []string, text string, zone *time.Location) (time.Time, bo
 	return time.Time{}, false
 }
 
-// isKnownZone reports whether package time reads a value of TZ as date(1) does. It silently takes UTC for a mistyped
+// isValidTZValue reports whether package time reads a value of TZ as date(1) does. It silently takes UTC for a mistyped
 // name, and for a rule in the form of POSIX, such as JST-9.
-func isKnownZone(tz string) bool {
+func isValidTZValue(tz string) bool {
 	name := strings.TrimPrefix(tz, ":")
 	if slices.Contains([]string{"", "UTC0", "GMT", "GMT0", "Etc/UTC", "/etc/localtime"}, name) { // right even without zone files
 		return true

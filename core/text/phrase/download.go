@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// DescribeDownload describes a download, as in "download 40% of 5.0 MB, stuck: depot_silent".
-func DescribeDownload(d wire.OrderDownload) string {
+// DescribeDownloadProgress describes a download, as in "download 40% of 5.0 MB, stuck: depot_silent".
+func DescribeDownloadProgress(d wire.OrderDownload) string {
 	text := fmt.Sprintf("%s %d%% of %.1f MB", wire.PhaseDownload, d.Percent(), max(float64(d.SizeBytes)/1e6, 0.1))
 	if d.StuckReason != "" {
 		text += ", stuck: " + d.StuckReason
@@ -15,8 +15,8 @@ func DescribeDownload(d wire.OrderDownload) string {
 	return text
 }
 
-// DescribeDownloaded describes wire.OrderRecord.Downloaded, or the sum for several orders.
-func DescribeDownloaded(d wire.OrderDownload) string {
+// DescribeBytesDownloaded describes wire.OrderRecord.Downloaded, or the sum for several orders.
+func DescribeBytesDownloaded(d wire.OrderDownload) string {
 	return fmt.Sprintf("downloaded %s for %s", DecimalSize(d.ReceivedBytes), DecimalSize(d.SizeBytes))
 }
 

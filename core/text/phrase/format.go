@@ -12,16 +12,16 @@ import (
 // Sanitize makes untrusted text safe to print.
 func Sanitize(s string) string { return printable.Line(s) }
 
-// Age formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
-func Age(s *float64) string {
+// AgeFromSeconds formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
+func AgeFromSeconds(s *float64) string {
 	if s == nil {
 		return "-"
 	}
 	return printable.Age(time.Duration(*s * float64(time.Second)))
 }
 
-// MachineName returns the name of a machine, or its ID if it has no name.
-func MachineName(name, id string) string {
+// MachineNameOrID returns the name of a machine, or its ID if it has no name.
+func MachineNameOrID(name, id string) string {
 	if name == "" {
 		return Sanitize(id)
 	}
@@ -38,16 +38,16 @@ func FormatPairs(m map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-// Count returns n followed by the singular or the plural, as in "2 machines".
-func Count(n int, singular, plural string) string {
+// CountWithNoun returns n followed by the singular or the plural, as in "2 machines".
+func CountWithNoun(n int, singular, plural string) string {
 	if n == 1 {
 		return "1 " + singular
 	}
 	return fmt.Sprintf("%d %s", n, plural)
 }
 
-// DiskSize is like printable.Size, but prints sizes below 1 MiB in B or KiB.
-func DiskSize(n int64) string {
+// BinarySize is like printable.Size, but prints sizes below 1 MiB in B or KiB.
+func BinarySize(n int64) string {
 	switch {
 	case n < 1<<10:
 		return fmt.Sprintf("%dB", n)

@@ -7,25 +7,25 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// OrderFailure says why an order has failed, and what has become of its change. It returns "" if the exit code says all.
-func OrderFailure(o wire.OrderRecord) string {
+// DescribeOrderFailure says why an order has failed, and what has become of its change. It returns "" if the exit code says all.
+func DescribeOrderFailure(o wire.OrderRecord) string {
 	switch {
 	case o.Code == wire.OrderFetchFailed:
 		return "some --fetch files are missing or unreadable"
 	case o.Phase == "" || o.Code == "":
 		return ""
 	case o.Code == wire.OrderUndone:
-		return "undone, because " + failedPhase(o)
+		return "undone, because " + describeFailureCause(o)
 	case o.Code == wire.OrderUndoFailed:
-		return failedPhase(o) + ", and the undo or its verification failed too, so the machine may be in any state"
+		return describeFailureCause(o) + ", and the undo or its verification failed too, so the machine may be in any state"
 	case o.Code == wire.OrderUnverified:
-		return failedPhase(o) + "; the change was not reverted because the order has no --undo"
+		return describeFailureCause(o) + "; the change was not reverted because the order has no --undo"
 	}
 
 	return o.Code + " in the " + o.Phase + " phase"
 }
 
-func failedPhase(o wire.OrderRecord) string {
+func describeFailureCause(o wire.OrderRecord) string {
 	switch {
 	case o.Cause == wire.CauseNoPlane:
 		return "the machine did not reach the plane in time"

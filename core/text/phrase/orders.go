@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// OrderName returns MACHINE/ID.
-func OrderName(o wire.OrderRecord) string {
-	return MachineName(o.MachineName, o.Machine) + "/" + o.ID
+// QualifiedOrderID returns MACHINE/ID.
+func QualifiedOrderID(o wire.OrderRecord) string {
+	return MachineNameOrID(o.MachineName, o.Machine) + "/" + o.ID
 }
 
-// OrderState describes an order's state, including what the order is waiting for or why it ended.
-func OrderState(o wire.OrderRecord) string {
+// DescribeOrderState describes an order's state, including what the order is waiting for or why it ended.
+func DescribeOrderState(o wire.OrderRecord) string {
 	var why []string
 	switch {
 	case o.MayHaveRun():
@@ -33,13 +33,13 @@ func OrderState(o wire.OrderRecord) string {
 	}
 
 	if o.Download != nil {
-		why = append([]string{DescribeDownload(*o.Download)}, why...)
+		why = append([]string{DescribeDownloadProgress(*o.Download)}, why...)
 	} else if o.Phase != "" && o.State == wire.OrderRunning {
 		why = append([]string{o.Phase}, why...)
 	}
 
 	if o.StopStatus != "" && !wire.OrderEnded(o.State) {
-		why = append(why[:len(why):len(why)], DescribeStop(o.StopStatus))
+		why = append(why[:len(why):len(why)], DescribeStopStatus(o.StopStatus))
 	}
 	if o.Awaits != "" {
 		why = append(why, "awaits "+o.Awaits)
@@ -51,29 +51,29 @@ func OrderState(o wire.OrderRecord) string {
 	return o.State + " (" + strings.Join(why, ", ") + ")"
 }
 
-// OrderTime says when an order ran, as in "ran 3h ago, at 2027-03-01 02:00:00 CET". The order must have started.
-func OrderTime(o wire.OrderRecord, now time.Time) string {
+// DescribeOrderStart says when an order ran, as in "ran 3h ago, at 2027-03-01 02:00:00 CET". The order must have started.
+func DescribeOrderStart(o wire.OrderRecord, now time.Time) string {
 	verb := "began"
 	if wire.OrderEnded(o.State) {
 		verb = "ran"
 	}
 	at := o.StartedAt.Time
-	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.Time(at))
+	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.LocalTime(at))
 }
 
-// DescribeStop describes a value of wire.OrderRecord.StopStatus.
-func DescribeStop(stop string) string {
+// DescribeStopStatus describes a value of wire.OrderRecord.StopStatus.
+func DescribeStopStatus(stop string) string {
 	if stop == wire.StopSent || stop == wire.StopAccepted {
 		return "stop " + stop
 	}
 	return "stop refused: " + stop
 }
 
-// maxNamesShown is how many names JoinNames lists.
+// maxNamesShown is how many names JoinNamesTruncated lists.
 const maxNamesShown = 20
 
-// JoinNames joins names with commas. It only counts the end of a long list.
-func JoinNames(names []string) string {
+// JoinNamesTruncated joins names with commas. It only counts the end of a long list.
+func JoinNamesTruncated(names []string) string {
 	if len(names) <= maxNamesShown {
 		return strings.Join(names, ", ")
 	}

@@ -58,7 +58,7 @@ func blockerSummary(b []wire.Blocker) string {
 
 // BlockerRemedy returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
 func BlockerRemedy(b wire.Blocker, name string) string {
-	return fault.SuggestedBy("the machine", fault.ExplainHostPlaceholder(fault.FillMachineName(b.Remedy, printable.Shell(name))))
+	return fault.SuggestedBy("the machine", fault.ExplainHostPlaceholder(fault.FillMachineName(b.Remedy, printable.ShellCommand(name))))
 }
 
 // BlockerRemedyWithHost is like BlockerRemedy, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
@@ -67,7 +67,7 @@ func BlockerRemedyWithHost(b wire.Blocker, name, host string) string {
 	_, instead, hasOtherWay := strings.Cut(b.Remedy, "; without SSH")
 	switch {
 	case host != "":
-		b.Remedy = strings.ReplaceAll(b.Remedy, " HOST", " "+printable.Shell(host))
+		b.Remedy = strings.ReplaceAll(b.Remedy, " HOST", " "+printable.ShellCommand(host))
 	case hasOtherWay && strings.Contains(b.Remedy, " HOST"):
 		b.Remedy = "without SSH" + instead
 	}
@@ -82,9 +82,9 @@ func RotateSubcommand(kind string) string {
 	return kind
 }
 
-// UsedOldGeneration reports whether an outdated credential has been used since the machine last checked in. This suggests
+// UsedOutdatedCredential reports whether an outdated credential has been used since the machine last checked in. This suggests
 // that its disk was restored or copied.
-func UsedOldGeneration(m wire.Machine) bool {
+func UsedOutdatedCredential(m wire.Machine) bool {
 	if m.Presence == wire.Absent && wire.FindBlocker(m.Readiness.Blockers, wire.ConcernBehind) != nil {
 		return true
 	}
@@ -92,15 +92,15 @@ func UsedOldGeneration(m wire.Machine) bool {
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }
 
-// WhyNoWork says why a machine accepts no work, or returns "" if it does.
-func WhyNoWork(m wire.Machine) string {
+// WhyNotAcceptingWork says why a machine accepts no work, or returns "" if it does.
+func WhyNotAcceptingWork(m wire.Machine) string {
 	switch {
 	case m.Presence == wire.Never:
 		return "it has never checked in"
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "its agent is " + DescribeLifecycle(m.Lifecycle)
 	case m.Presence != wire.Present:
-		return "it is absent, and its last check-in was " + Age(m.LastCheckAgeS) + " ago"
+		return "it is absent, and its last check-in was " + AgeFromSeconds(m.LastCheckAgeS) + " ago"
 	case m.CloneSuspected:
 		return "two machines appear to share its identity"
 	case m.Readiness.State == wire.Blocked:

@@ -2,8 +2,8 @@ package printable
 
 import "unicode/utf8"
 
-// Truncate escapes control characters in s and shortens the result to n characters.
-func Truncate(s string, n int) string {
+// EscapeAndTruncate escapes control characters in s and shortens the result to n characters.
+func EscapeAndTruncate(s string, n int) string {
 	s = Line(s)
 	if len(s) <= n || utf8.RuneCountInString(s) <= n {
 		return s

@@ -6,9 +6,9 @@ import "strings"
 // command's Printf or Notef, it is escaped like any string, but a fleet command in it never gets --plane (R58).
 type Verbatim string
 
-// Shell joins words into a command line for a POSIX shell. It quotes only the words that need quotes, and replaces
+// ShellCommand joins words into a command line for a POSIX shell. It quotes only the words that need quotes, and replaces
 // control characters.
-func Shell(words ...string) string {
+func ShellCommand(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
 		quoted[i] = Line(word)

@@ -29,11 +29,11 @@ func Size(n int64) string {
 	return fmt.Sprintf("%.1fTiB", float64(n)/(1<<40))
 }
 
-// Time formats a moment as all messages and tables do: in this computer's zone, and in a form that every flag accepts.
-func Time(t time.Time) string { return t.Local().Format(time.DateTime) }
+// LocalTime formats a moment as all messages and tables do: in this computer's zone, and in a form that every flag accepts.
+func LocalTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
-// Timestamp gives a time in RFC 3339 the form of Time, in a zone. It returns any other text unchanged.
-func Timestamp(text string, zone *time.Location) string {
+// ReformatRFC3339 gives a time in RFC 3339 the form of LocalTime, in a zone. It returns any other text unchanged.
+func ReformatRFC3339(text string, zone *time.Location) string {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		return text

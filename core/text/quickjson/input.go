@@ -56,8 +56,8 @@ var needsNoEscape = func() (is [256]bool) {
 	return is
 }()
 
-// string reads a JSON string. It falls back to encoding/json for escapes and non-ASCII characters.
-func (in *input) string() (string, bool) {
+// readString reads a JSON string. It falls back to encoding/json for escapes and non-ASCII characters.
+func (in *input) readString() (string, bool) {
 	start, text, plain := in.pos, in.text, true
 	if !in.consumeByte('"') {
 		return "", false
@@ -84,8 +84,8 @@ func (in *input) string() (string, bool) {
 	return "", false
 }
 
-// number reads a number without an exponent (RFC 8259, section 6). It returns "" if there is none.
-func (in *input) number() string {
+// readNumber reads a number without an exponent (RFC 8259, section 6). It returns "" if there is none.
+func (in *input) readNumber() string {
 	start := in.pos
 	in.consumeByte('-')
 	if (!in.consumeByte('0') && !in.consumeDigits()) || (in.consumeByte('.') && !in.consumeDigits()) {

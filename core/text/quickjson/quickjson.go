@@ -21,20 +21,20 @@ import (
 // Decode sets *v to its zero value, and then does what json.Unmarshal does. The decoded strings may all point
 // into one copy of `data`. Clone any long-lived string, or it will keep that whole copy in memory.
 func Decode[T any](data []byte, v *T) error {
-	if TryDecode(data, v) {
+	if DecodeFastOnly(data, v) {
 		return nil
 	}
 	*v = *new(T)
 	return json.Unmarshal(data, v)
 }
 
-// TryDecode is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests use it to
+// DecodeFastOnly is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests use it to
 // check that a type takes the fast path.
-func TryDecode[T any](data []byte, v *T) bool {
+func DecodeFastOnly[T any](data []byte, v *T) bool {
 	t := reflect.TypeFor[T]()
 	d, ok := decoders.Load(t)
 	if !ok {
-		d, _ = decoders.LoadOrStore(t, compile(t, nil))
+		d, _ = decoders.LoadOrStore(t, compileDecoder(t, nil))
 	}
 	*v = *new(T)
 	in := &input{data: data, text: string(data)}
@@ -53,20 +53,20 @@ func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// compile returns a decoder for t. `outer` lists the enclosing types, to detect recursion.
-func compile(t reflect.Type, outer []reflect.Type) decoder {
+// compileDecoder returns a decoder for t. `outer` lists the enclosing types, to detect recursion.
+func compileDecoder(t reflect.Type, outer []reflect.Type) decoder {
 	switch {
 	case slices.Contains(outer, t), t == reflect.TypeFor[json.Number]():
 		return decodeUnsupported
 	case implements[json.Unmarshaler](t):
 		return func(in *input, v reflect.Value) bool {
 			start := in.pos
-			_, ok := in.string()
+			_, ok := in.readString()
 			return ok && v.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(in.data[start:in.pos]) == nil
 		}
 	case implements[encoding.TextUnmarshaler](t):
 		return func(in *input, v reflect.Value) bool {
-			s, ok := in.string()
+			s, ok := in.readString()
 			return ok && v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s)) == nil
 		}
 	case t == reflect.TypeFor[map[string]string]():
@@ -78,9 +78,9 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 	case reflect.Struct:
 		return objectDecoder(t, outer)
 	case reflect.Slice:
-		return orNull(arrayDecoder(compile(t.Elem(), outer)))
+		return orNull(arrayDecoder(compileDecoder(t.Elem(), outer)))
 	case reflect.Pointer:
-		elem := compile(t.Elem(), outer)
+		elem := compileDecoder(t.Elem(), outer)
 		return orNull(func(in *input, v reflect.Value) bool {
 			v.Set(reflect.New(t.Elem()))
 			return elem(in, v.Elem())
@@ -93,22 +93,22 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 func decodeScalar(in *input, v reflect.Value) bool {
 	switch {
 	case v.Kind() == reflect.String:
-		s, ok := in.string()
+		s, ok := in.readString()
 		v.SetString(s)
 		return ok
 	case v.Kind() == reflect.Bool:
 		v.SetBool(in.consume("true"))
 		return v.Bool() || in.consume("false")
 	case v.CanInt():
-		n, err := strconv.ParseInt(in.number(), 10, v.Type().Bits())
+		n, err := strconv.ParseInt(in.readNumber(), 10, v.Type().Bits())
 		v.SetInt(n)
 		return err == nil
 	case v.CanUint():
-		n, err := strconv.ParseUint(in.number(), 10, v.Type().Bits())
+		n, err := strconv.ParseUint(in.readNumber(), 10, v.Type().Bits())
 		v.SetUint(n)
 		return err == nil
 	case v.CanFloat():
-		n, err := strconv.ParseFloat(in.number(), v.Type().Bits())
+		n, err := strconv.ParseFloat(in.readNumber(), v.Type().Bits())
 		v.SetFloat(n)
 		return err == nil
 	}
@@ -124,9 +124,9 @@ func decodeStringMap(in *input, v reflect.Value) bool {
 	m := map[string]string{}
 	v.Set(reflect.ValueOf(m))
 	return in.parseElements('{', '}', func() bool {
-		key, ok := in.string()
+		key, ok := in.readString()
 		if ok = ok && in.consumeByte(':'); ok {
-			m[key], ok = in.string()
+			m[key], ok = in.readString()
 		}
 		return ok
 	})
@@ -148,9 +148,9 @@ func arrayDecoder(elem decoder) decoder {
 }
 
 type field struct {
-	key    string // the JSON name, including the quotes and the colon
-	index  []int
-	decode decoder
+	quotedKey string // the JSON name, including the quotes and the colon
+	index     []int
+	decode    decoder
 }
 
 // objectDecoder returns a decoder for a struct. Every field must have a unique JSON name that consists of lower-case
@@ -166,7 +166,7 @@ func objectDecoder(t reflect.Type, outer []reflect.Type) decoder {
 		return in.parseElements('{', '}', func() bool {
 			for next < len(fields) {
 				f := &fields[next]
-				if next++; in.consume(f.key) {
+				if next++; in.consume(f.quotedKey) {
 					return f.decode(in, v.FieldByIndex(f.index))
 				}
 			}
@@ -186,10 +186,10 @@ func appendFields(fields []field, t reflect.Type, path []int, outer []reflect.Ty
 				return nil, false
 			}
 		case !f.IsExported(), name == "", strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "", strings.Contains(options, "string"),
-			slices.ContainsFunc(fields, func(other field) bool { return other.key == key }):
+			slices.ContainsFunc(fields, func(other field) bool { return other.quotedKey == key }):
 			return nil, false
 		default:
-			fields = append(fields, field{key, index, compile(f.Type, outer)})
+			fields = append(fields, field{key, index, compileDecoder(f.Type, outer)})
 		}
 	}
 

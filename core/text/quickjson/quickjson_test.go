@@ -29,7 +29,7 @@ func machineJSON() []byte {
 
 func TestRowsOfListsNeedNoFallback(t *testing.T) {
 	entry, _ := json.Marshal(wire.AuditEntry{Seq: 1, Detail: map[string]string{"to": "web"}})
-	if machine, audit := TryDecode(machineJSON(), new(wire.Machine)), TryDecode(entry, new(wire.AuditEntry)); !machine || !audit {
+	if machine, audit := DecodeFastOnly(machineJSON(), new(wire.Machine)), DecodeFastOnly(entry, new(wire.AuditEntry)); !machine || !audit {
 		t.Errorf("machine: %t, audit entry: %t", machine, audit)
 	}
 }

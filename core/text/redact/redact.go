@@ -65,7 +65,7 @@ func scrubToken(t string) string {
 		return t[:i] + Placeholder + t[i+len(core):]
 	}
 
-	if hasIPv4Quad(t) || hasColonAddress(t) {
+	if hasIPv4Quad(t) || containsIPv6OrMAC(t) {
 		return Placeholder
 	}
 
@@ -75,20 +75,20 @@ func scrubToken(t string) string {
 // maxAddressLen is the length of the longest IPv6 address, in bytes.
 const maxAddressLen = 45
 
-// hasColonAddress reports whether an IPv6 or hardware address is a part of t, as in addr:2001:db8::7 or
+// containsIPv6OrMAC reports whether an IPv6 or hardware address is a part of t, as in addr:2001:db8::7 or
 // mac-52:54:00:12:34:56. The part lies between punctuation marks and has a digit, so std::add is not an address.
-func hasColonAddress(t string) bool {
+func containsIPv6OrMAC(t string) bool {
 	if strings.Count(t, ":") < 2 && strings.Count(t, "-") < 5 {
 		return false
 	}
 
 	for start := range len(t) {
-		if !isHexDigit(t[start]) || (start > 0 && !isPunctuation(t[start-1])) {
+		if !isHexDigit(t[start]) || (start > 0 && !isAddressSeparator(t[start-1])) {
 			continue
 		}
 		for end := start + 1; end <= min(len(t), start+maxAddressLen); end++ {
 			part := t[start:end]
-			if (end == len(t) || isPunctuation(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
+			if (end == len(t) || isAddressSeparator(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
 				return true
 			}
 		}
@@ -97,7 +97,7 @@ func hasColonAddress(t string) bool {
 	return false
 }
 
-func isPunctuation(c byte) bool { return strings.IndexByte(".:-_%", c) >= 0 }
+func isAddressSeparator(c byte) bool { return strings.IndexByte(".:-_%", c) >= 0 }
 
 // isAddress reports whether t as a whole is an address.
 func isAddress(t string) bool {

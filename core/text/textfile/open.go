@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// Open opens a user-supplied path. Opening or reading a FIFO or terminal can block forever, so for these files
+// OpenInterruptible opens a user-supplied path. Opening or reading a FIFO or terminal can block forever, so for these files
 // SIGINT and SIGTERM interrupt the call, which then returns fault.ErrReadInterrupted.
-func Open(path string) (io.ReadCloser, error) {
+func OpenInterruptible(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
 		return os.Open(path)
 	}
@@ -37,7 +37,7 @@ func (s interruptibleFile) Read(p []byte) (int, error) {
 	return n, asInterruptError(err)
 }
 
-// asInterruptError translates the error of Open's context, which only a signal cancels during a call.
+// asInterruptError translates the error of OpenInterruptible's context, which only a signal cancels during a call.
 func asInterruptError(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return fault.ErrReadInterrupted

@@ -40,9 +40,9 @@ func Decode(saved []byte) []byte {
 	return text
 }
 
-// ReadFile returns the decoded text of a file. It refuses a file with more than "limit" bytes.
-func ReadFile(path string, limit int64) ([]byte, error) {
-	f, err := Open(path)
+// ReadDecoded returns the decoded text of a file. It refuses a file with more than "limit" bytes.
+func ReadDecoded(path string, limit int64) ([]byte, error) {
+	f, err := OpenInterruptible(path)
 	if err != nil {
 		return nil, err
 	}
@@ -74,10 +74,10 @@ func CheckEncoding(text string) error {
 // NewReader returns a reader that decodes text in constant memory. The reader delivers each line as soon as its
 // LF arrives. It returns ErrEncoding for damaged UTF-16.
 func NewReader(saved io.Reader) io.Reader {
-	return &reader{in: bufio.NewReader(&stickyErrReader{src: saved})}
+	return &normalizingReader{in: bufio.NewReader(&stickyErrReader{src: saved})}
 }
 
-type reader struct {
+type normalizingReader struct {
 	in             *bufio.Reader
 	encodingKnown  bool // the encoding is known, and r.in returns UTF-8
 	inLine         bool // a part of the current line was read
@@ -86,7 +86,7 @@ type reader struct {
 }
 
 // Read returns a part of a line, or a line end.
-func (r *reader) Read(p []byte) (int, error) {
+func (r *normalizingReader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -117,7 +117,7 @@ func (r *reader) Read(p []byte) (int, error) {
 }
 
 // consumeLineEnd consumes a line ending if one comes next.
-func (r *reader) consumeLineEnd() bool {
+func (r *normalizingReader) consumeLineEnd() bool {
 	if r.consumePrefix("\n") || r.consumePrefix("\r\n") {
 		return true
 	}
@@ -130,7 +130,7 @@ func (r *reader) consumeLineEnd() bool {
 
 // consumePrefix consumes s if the input continues with it. It stops at the first byte that differs, so that it does not
 // block needlessly.
-func (r *reader) consumePrefix(s string) bool {
+func (r *normalizingReader) consumePrefix(s string) bool {
 	for i := range len(s) {
 		if next, err := r.in.Peek(i + 1); err != nil || next[i] != s[i] {
 			return false
@@ -154,9 +154,9 @@ func (e *stickyErrReader) Read(p []byte) (n int, _ error) {
 	return n, e.err
 }
 
-// IsBackupName reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
+// IsBackupOrDisabledName reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
 // version, or that a person gives to a file to turn it off. Code that reads all files of a directory skips these.
-func IsBackupName(name string) bool {
+func IsBackupOrDisabledName(name string) bool {
 	suffixes := []string{"~", ",", ",v", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".cfsaved", ".disabled", ".distrib",
 		".rpmnew", ".rpmorig", ".rpmsave", ".pacnew", ".pacsave", ".apk-new"}
 	extension := filepath.Ext(name)

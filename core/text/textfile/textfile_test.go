@@ -55,7 +55,7 @@ func TestLineArrivesWhileInputStaysOpen(t *testing.T) {
 }
 
 func TestReadFileRefusesEndlessFile(t *testing.T) {
-	if _, err := ReadFile("/dev/zero", 10); err == nil || err.Error() != "/dev/zero is larger than 10 bytes" {
+	if _, err := ReadDecoded("/dev/zero", 10); err == nil || err.Error() != "/dev/zero is larger than 10 bytes" {
 		t.Fatalf(`ReadFile("/dev/zero", 10): got %v, want an error and error "/dev/zero is larger than 10 bytes"`, err)
 	}
 }
@@ -87,12 +87,12 @@ func FuzzDecode(f *testing.F) {
 
 func TestBackupsAndDisabledFilesAreRecognized(t *testing.T) {
 	for _, name := range []string{"a~", "#a#", "a.dpkg-bak", "a.dpkg-remove", "a.ucf-dist", "a.disabled", "a.rpmorig", "a,v", "a.sh.pacnew"} {
-		if !IsBackupName(name) {
+		if !IsBackupOrDisabledName(name) {
 			t.Errorf("%s is taken for an ordinary file", name)
 		}
 	}
 	for _, name := range []string{"a", "a.sh", "dpkg-audit", "a.dpkg-audit.sh", "disabled"} {
-		if IsBackupName(name) {
+		if IsBackupOrDisabledName(name) {
 			t.Errorf("%s is taken for a backup", name)
 		}
 	}

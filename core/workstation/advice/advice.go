@@ -108,7 +108,7 @@ func withNames(names []string, args ...string) []string {
 func (it Item) Lines() []string {
 	lines := []string{it.Problem}
 	for i, step := range it.Steps {
-		if i == 0 && step.Text+step.Who+step.Destroys == "" {
+		if i == 0 && step.Text+step.WhoToAsk+step.Destroys == "" {
 			lines[0] += "  " + step.Command
 			continue
 		}

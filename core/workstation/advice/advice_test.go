@@ -50,7 +50,7 @@ func TestStepsFitTheMachine(t *testing.T) {
 			[]string{"fleet start db", "fleet label db fleet.silence=30d", "fleet delete " + id}},
 		"silent, without SSH": {wire.ConcernSilent, wire.Machine{Presence: wire.Absent}, "",
 			[]string{"fleet label db fleet.silence=30d", "fleet delete " + id}},
-		"silent and replaced": {wire.ConcernSilent, wire.Machine{Presence: wire.Absent, Labels: map[string]string{naming.ReplacedLabel: "db"}}, "dana@db",
+		"silent and replaced": {wire.ConcernSilent, wire.Machine{Presence: wire.Absent, Labels: map[string]string{naming.ReplacedByLabel: "db"}}, "dana@db",
 			[]string{"fleet delete " + id}},
 		"blocked, but absent": {wire.ConcernBlocked, wire.Machine{Presence: wire.Absent}, "dana@db",
 			[]string{"fleet delete " + id}},
@@ -89,7 +89,7 @@ func TestOrdinaryDayNeedsNoAttention(t *testing.T) {
 func TestOutdatedAdmissionIsDeletedOnlyOnceReplaced(t *testing.T) {
 	for want, labels := range map[string]map[string]string{
 		"fleet admit db --replace": nil,
-		"fleet delete m_a":         {naming.ReplacedLabel: "web"},
+		"fleet delete m_a":         {naming.ReplacedByLabel: "web"},
 	} {
 		facts := Facts{Machines: map[string]wire.Machine{"db": {ID: "m_a", Labels: labels}}}
 		facts.OutdatedImages.Admissions = []string{"db"}

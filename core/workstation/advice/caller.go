@@ -10,7 +10,7 @@ import (
 )
 
 // Caller describes the permissions of the user or job that asks for advice. Its methods admin, member, manager and
-// owner return the Step.Who for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
+// owner return the Step.WhoToAsk for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
 type Caller struct {
 	Name     string // at the plane
 	Role     string // at the plane; empty for a token
@@ -54,7 +54,7 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 	return c
 }
 
-// Values of Step.Who for steps that cannot be done from a workstation.
+// Values of Step.WhoToAsk for steps that cannot be done from a workstation.
 const (
 	whoAtMachine = "someone with access to the machine"
 	whoAtDepot   = "root on the depot's host"
@@ -67,7 +67,7 @@ func (c Caller) whoForAdmin() string {
 	return "an administrator (" + summarizeNames(c.Admins, len(c.Admins)) + ")"
 }
 
-// whoForMember returns the Step.Who for a command that needs full access.
+// whoForMember returns the Step.WhoToAsk for a command that needs full access.
 func (c Caller) whoForMember() string {
 	switch {
 	case c.InTeam && !c.IsMember:
@@ -78,7 +78,7 @@ func (c Caller) whoForMember() string {
 	return ""
 }
 
-// whoForMachine returns the Step.Who for a command that changes a machine. "owner" is the machine's owner, or "" if that is
+// whoForMachine returns the Step.WhoToAsk for a command that changes a machine. "owner" is the machine's owner, or "" if that is
 // unknown.
 func (c Caller) whoForMachine(owner string) string {
 	if c.Role == wire.RoleMember && c.Name != owner {
@@ -100,11 +100,11 @@ func (c Caller) assignWho(steps []remedy.Step, who string) (assigned []remedy.St
 	for _, s := range steps {
 		if s.NeedsAdmin {
 			s.NeedsAdmin = false
-			s.Who = c.whoForAdmin()
+			s.WhoToAsk = c.whoForAdmin()
 		} else {
-			s.Who = cmp.Or(s.Who, who)
+			s.WhoToAsk = cmp.Or(s.WhoToAsk, who)
 		}
-		if s.HasPlaceholder { // scripts expect Command to work as printed, so move this one into the text
+		if s.CommandHasPlaceholder { // scripts expect Command to work as printed, so move this one into the text
 			s.Text = remedy.Fix(s.Text).WithCommandLine(s.Command).Sentence()
 			s.Command = ""
 		}

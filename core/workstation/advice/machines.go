@@ -35,7 +35,7 @@ type subjectMachine struct {
 	wire.Machine
 	commandArg   string // its name, or its ID if the name is not unique
 	id           string // its ID, for destructive commands
-	whoMayChange string // the Step.Who for changing it
+	whoMayChange string // the Step.WhoToAsk for changing it
 	sshHost      string // its SSH destination, or ""
 }
 
@@ -153,7 +153,7 @@ func deleteStep(name, id, who string) remedy.Step {
 const extraSilenceDays = 30
 
 func (f *Facts) absentSteps(m subjectMachine) (steps []remedy.Step) {
-	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced {
+	if _, replaced := m.Labels[naming.ReplacedByLabel]; replaced {
 		remove := deleteStep(m.commandArg, m.id, m.whoMayChange)
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
@@ -169,7 +169,7 @@ func (f *Facts) absentSteps(m subjectMachine) (steps []remedy.Step) {
 		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.commandArg).PerformedBy(m.whoMayChange))
 	}
 
-	if phrase.UsedOldGeneration(m.Machine) { // a spent admission contains the first generation
+	if phrase.UsedOutdatedCredential(m.Machine) { // a spent admission contains the first generation
 		steps = append(steps, readmitStep(m))
 	}
 
@@ -178,7 +178,7 @@ func (f *Facts) absentSteps(m subjectMachine) (steps []remedy.Step) {
 		days += int(*age / (24 * 60 * 60))
 	}
 
-	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.commandArg, phrase.Age(m.LastCheckAgeS))
+	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.commandArg, phrase.AgeFromSeconds(m.LastCheckAgeS))
 	return append(steps,
 		remedy.Fix("if it should be on, check its power and network connection").PerformedBy(whoAtMachine),
 		remedy.Accept(away, "label", m.commandArg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).PerformedBy(m.whoMayChange).
@@ -224,7 +224,7 @@ func (f *Facts) revivedCredentialSteps(m subjectMachine) []remedy.Step {
 
 func (f *Facts) neverCheckedInSteps(m subjectMachine) []remedy.Step {
 	remove := remedy.Remove("if "+m.commandArg+" will not join", "delete", m.id).PerformedBy(m.whoMayChange).Destroying("its labels, waiting orders and permission to join")
-	_, isReplaced := m.Labels[naming.ReplacedLabel]
+	_, isReplaced := m.Labels[naming.ReplacedByLabel]
 	switch {
 	case isReplaced:
 		remove.Text = "another machine has replaced it"
@@ -235,7 +235,7 @@ func (f *Facts) neverCheckedInSteps(m subjectMachine) []remedy.Step {
 			remove,
 		}
 	case m.Admission != nil:
-		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).PerformedBy(whoAtMachine), remove}
+		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.LocalTime(m.Admission.ExpiresAt.Time)).PerformedBy(whoAtMachine), remove}
 	case m.sshHost != "":
 		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.sshHost).PerformedBy(m.whoMayChange), remove}
 	}

@@ -23,7 +23,7 @@ func (f *Facts) orderItems() (items []Item) {
 		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
 			lost += ", and " + about.Release.String() + " will not be marked good"
 		}
-		items = append(items, newItem("paused", phrase.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
+		items = append(items, newItem("paused", phrase.CountWithNoun(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
 			remedy.Inspect("", "order", "show", name),
 			remedy.Fix("bring its silent machines back online; the batch then continues").PerformedBy(whoAtMachine),
 			remedy.Remove("to abandon it", "order", "cancel", name).PerformedBy(f.Caller.whoForMember()).Destroying(lost)))
@@ -38,7 +38,7 @@ func (f *Facts) orderItems() (items []Item) {
 
 func (f *Facts) failedOrdersItem() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := newItem("failed_orders", phrase.Count(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
+	it := newItem("failed_orders", phrase.CountWithNoun(count, "order", "orders")+" failed", remedy.Inspect("", "order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
 		it.Steps = []remedy.Step{remedy.Inspect("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
@@ -57,7 +57,7 @@ func (f *Facts) failedOrdersItem() Item {
 	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).PerformedBy(f.Caller.whoForMember()))
 	if count > 0 {
 		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").PerformedBy(f.Caller.whoForMember()).
-			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for all users"))
+			Destroying("this also clears the alarm for "+phrase.CountWithNoun(count, "more order", "more orders")+", for all users"))
 	}
 
 	return it
@@ -110,9 +110,9 @@ func (f *Facts) failedBatchSteps(b wire.FailedBatch) []remedy.Step {
 		show.Text += ", too old to retry"
 		return []remedy.Step{show}
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
-		retry.Who = ""
+		retry.WhoToAsk = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.LimitedUsers, b.Submitter): // no member can repeat a limited key's --fetch
-		retry.Who = b.Submitter + ", on the workstation that submitted it"
+		retry.WhoToAsk = b.Submitter + ", on the workstation that submitted it"
 	}
 
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync

@@ -93,7 +93,7 @@ func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 func (f *Facts) joinItems() (items []Item) {
 	who := f.Caller.whoForMember()
 	if n := f.WaitingCopies; n > 0 {
-		items = append(items, newItem("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
+		items = append(items, newItem("waiting_copies", phrase.CountWithNoun(n, "machine waits", "machines wait")+" for approval",
 			remedy.Fix("", "approve", "--waiting").PerformedBy(who)))
 	}
 
@@ -103,7 +103,7 @@ func (f *Facts) joinItems() (items []Item) {
 		if was := f.ImageBuild; was != nil {
 			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
 		}
-		items = append(items, newItem("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
+		items = append(items, newItem("outdated_image", phrase.CountWithNoun(len(names), "outdated image", "outdated images")+": "+summarizeNames(names, len(names)),
 			build.PerformedBy(who),
 			remedy.Remove("if the image is no longer in use", "image", "retire", name).PerformedBy(who).
 				Destroying("the ability to join for copies of the image that have not joined yet")))
@@ -112,7 +112,7 @@ func (f *Facts) joinItems() (items []Item) {
 	if names := f.OutdatedImages.Admissions; len(names) > 0 {
 		m := f.Machines[names[0]]
 		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", safeArg(names[0]), "--replace")
-		if _, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
+		if _, isReplaced := m.Labels[naming.ReplacedByLabel]; isReplaced {
 			step = remedy.Remove("another machine has replaced it", "delete", safeArg(m.ID)).Destroying("its waiting orders and admission")
 		}
 		items = append(items, machinesItem("outdated_admission", "with an outdated admission", names, step.PerformedBy(who)))
@@ -129,7 +129,7 @@ func (f *Facts) rotationItems() (items []Item) {
 	}
 
 	if g := f.Overview.GateRefused; g != nil {
-		items = append(items, newItem("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
+		items = append(items, newItem("gate_refused", phrase.CountWithNoun(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Inspect("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; your own machines fetch the current token automatically"),
 			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").PerformedBy(whoAtMachine)))
@@ -142,16 +142,16 @@ func (f *Facts) rotationItem(kind string, behind int) Item {
 	verb := phrase.RotateSubcommand(kind)
 	status := remedy.Inspect("", "rotate", verb, "--status")
 	if f.Caller.Role == wire.RoleLimited {
-		status.Who = f.Caller.whoForOwner()
+		status.WhoToAsk = f.Caller.whoForOwner()
 	}
 
-	it := newItem("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
+	it := newItem("rotation", "a rotation waits for "+phrase.CountWithNoun(behind, "machine", "machines"), status,
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
 		if s.Machine != "" && !s.LeftBehind && s.Presence != wire.Present && len(ids) < wire.MaxOverviewNames {
 			ids = append(ids, s.Machine)
-			it.Machines = append(it.Machines, phrase.MachineName(s.Name, s.Machine))
+			it.Machines = append(it.Machines, phrase.MachineNameOrID(s.Name, s.Machine))
 		}
 	}
 

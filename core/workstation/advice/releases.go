@@ -137,7 +137,7 @@ func (f *Facts) haltedVersionItems(r planner.Summary) (items []Item) {
 		}
 
 		again := []string{"release", "sync", r.Name}
-		for _, names := range nameset.Fold(halt.WaitingMachines) {
+		for _, names := range nameset.FoldIntoRanges(halt.WaitingMachines) {
 			again = append(again, "--again", names)
 		}
 
@@ -158,8 +158,8 @@ func (f *Facts) haltedVersionItems(r planner.Summary) (items []Item) {
 func (f *Facts) depotErrorItem(kind, what string, err error, again ...string) Item {
 	cause := fault.Of(err)
 	it := newItem(kind, what+": "+cause.Msg)
-	if cause.Exit == fault.Unreachable || cause.Hint == "" {
-		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: whoAtDepot})
+	if cause.ExitStatus == fault.Unreachable || cause.Hint == "" {
+		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", WhoToAsk: whoAtDepot})
 	}
 	it.Steps = append(it.Steps, f.Caller.assignWho(cause.Steps(), "")...)
 	it.Steps = append(it.Steps, remedy.Inspect("to try again", again...))

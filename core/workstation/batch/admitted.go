@@ -133,7 +133,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
 		p.Pending = remaining
-		p.client.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.JoinNames(unused))
+		p.client.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.JoinNamesTruncated(unused))
 	}
 }
 

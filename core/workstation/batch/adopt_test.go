@@ -85,7 +85,7 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 	} {
 		job := &Job{Work: orderspec.Work{Lifetime: orderspec.DefaultExpiry}, ExpiryChosen: c.chosen}
 		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
-		if f == nil && job.Work.Lifetime != c.lifetime || f != nil && f.Exit != c.exit {
+		if f == nil && job.Work.Lifetime != c.lifetime || f != nil && f.ExitStatus != c.exit {
 			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Lifetime, f)
 		}
 	}

@@ -107,19 +107,19 @@ func (s *Cancellation) CheckAllEnded(stopped bool) error {
 	case open == 0:
 		return nil
 	case !stopped:
-		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", phrase.Count(open, "order is", "orders are")).
+		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", phrase.CountWithNoun(open, "order is", "orders are")).
 			WithSteps(remedy.Remove("to stop them too", "order", "cancel", "--running", name).
 				Destroying("any unfinished work in the running orders"))
 	case refused > 0:
-		return fault.New(fault.Refused, "not_stopped", "cannot stop %s", phrase.Count(refused, "order", "orders")).WithSteps(askSigner)
+		return fault.New(fault.Refused, "not_stopped", "cannot stop %s", phrase.CountWithNoun(refused, "order", "orders")).WithSteps(askSigner)
 	case undoing > 0:
 		return fault.New(fault.NotYet, "not_yet", "%s being undone; using --running again would interrupt the undo",
-			phrase.Count(undoing, "order is", "orders are")).
+			phrase.CountWithNoun(undoing, "order is", "orders are")).
 			WithSteps(remedy.Inspect("", "order", "wait", name))
 	}
 
 	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in",
-		phrase.Count(open, "order has", "orders have")).
+		phrase.CountWithNoun(open, "order has", "orders have")).
 		WithSteps(remedy.Inspect("", "order", "wait", name))
 }
 

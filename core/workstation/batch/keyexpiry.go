@@ -34,7 +34,7 @@ func (c *Client) warnOfKeyExpiry(ctx context.Context, pending []*PendingOrder, n
 
 	c.WarnOnKeyExpiry = false
 	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend it, run its %s command again with a later --until",
-		fingerprint, printable.Time(until), renew)
+		fingerprint, printable.LocalTime(until), renew)
 }
 
 // keyExpiry returns when a key expires, and which command set that time. It uses the member list, or for a key outside the

@@ -112,7 +112,7 @@ func (f *Finder) Find(ctx context.Context, word string) (*FoundOrders, error) {
 	}
 
 	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int {
-		return cmp.Or(nameset.Compare(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
+		return cmp.Or(nameset.CompareNatural(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
 	})
 
 	local := f.Store.Records()
@@ -224,8 +224,8 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref OrderRef, submitters [
 		example = ref.Machine + "/" + example
 	}
 
-	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.ID, phrase.JoinNames(submitters)).
-		WithSteps(remedy.Fix("specify the user too, for example " + printable.Shell(example)))
+	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.ID, phrase.JoinNamesTruncated(submitters)).
+		WithSteps(remedy.Fix("specify the user too, for example " + printable.ShellCommand(example)))
 }
 
 // FindOnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
@@ -243,7 +243,7 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 	}
 
 	exact, exactErr := f.Results.Order(ctx, machine, ref.ID)
-	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
+	if exactErr != nil && fault.Of(exactErr).ExitStatus != fault.NotFound {
 		return exact, exactErr
 	}
 	if exactErr == nil && ref.Person != "" && exact.Submitter != ref.Person {
@@ -254,7 +254,7 @@ func (f *Finder) FindOnMachine(ctx context.Context, ref OrderRef) (wire.OrderRec
 	}
 
 	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.ID, Submitter: ref.Person})
-	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
+	if err != nil && fault.Of(err).ExitStatus != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
 

@@ -46,7 +46,7 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 			"a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
 	}
 
-	return lookup.Machine{ID: l.Machine, Name: l.Name}, local
+	return lookup.Machine{ID: l.MachineID, Name: l.MachineName}, local
 }
 
 // FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
@@ -77,7 +77,7 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 
 	known := a.Name
 	if l, found, _ := f.Plane.Links().Find(m.ID, true); found {
-		known = l.Name
+		known = l.MachineName
 		m.Link = &l
 	}
 

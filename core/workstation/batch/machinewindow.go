@@ -188,6 +188,6 @@ func (p *Plan) printLabelWindows() {
 		}
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {
-		p.client.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.JoinNames(names[words]), releasestate.WindowLabel, words)
+		p.client.Progress.Notef("fleet: %s: %s is %s; --window any overrides it", phrase.JoinNamesTruncated(names[words]), releasestate.WindowLabel, words)
 	}
 }

@@ -119,9 +119,9 @@ func checkAgentFeatures(pending []*PendingOrder) error {
 		return nil
 	}
 
-	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.JoinNames(names)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.JoinNamesTruncated(names)).
 		WithSteps(
-			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),
+			remedy.Fix("", slices.Concat([]string{"update"}, nameset.FoldIntoRanges(names), []string{"--or-order"})...),
 			remedy.Fix("a machine that has never checked in is treated as too old"),
 		)
 }

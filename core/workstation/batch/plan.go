@@ -259,7 +259,7 @@ func (p *Plan) useLatestRetries(ctx context.Context, pending []*PendingOrder) {
 	current, err := p.client.Results.Orders(ctx, filter)
 	if err != nil {
 		for _, po := range retried {
-			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.OrderName(po.Order), err)
+			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.QualifiedOrderID(po.Order), err)
 		}
 		return
 	}
@@ -308,6 +308,6 @@ func (p *Plan) checkWillRun(po *PendingOrder) error {
 		why = "it was already submitted"
 	}
 
-	return fault.New(fault.Refused, code, "order %s will not run because %s: it is %s", phrase.OrderName(o), why, phrase.OrderState(o)).
+	return fault.New(fault.Refused, code, "order %s will not run because %s: it is %s", phrase.QualifiedOrderID(o), why, phrase.DescribeOrderState(o)).
 		WithSteps(steps...)
 }

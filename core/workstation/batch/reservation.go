@@ -176,7 +176,7 @@ func (c *Client) filterUploadCapable(pending []*PendingOrder) (able []*PendingOr
 		}
 	}
 	if err != nil {
-		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.JoinNames(names))
+		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.JoinNamesTruncated(names))
 	}
 
 	return able, nil
@@ -217,7 +217,7 @@ func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
 	if c.Plane.Membership().SyncsThroughDepot() {
 		err = c.Plane.MemberLists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
 	} else if err = c.Plane.MemberLists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
-		err = fmt.Errorf("%w; %s", err, phrase.PullHint)
+		err = fmt.Errorf("%w; %s", err, phrase.GitPullHint)
 	}
 	if err != nil {
 		c.lacksMemberList = true

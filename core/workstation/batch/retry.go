@@ -246,7 +246,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 			if unseen[o.Machine] && !own && !o.Relay && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
-				later[name] = append(later[name], phrase.MachineName(o.MachineName, o.Machine))
+				later[name] = append(later[name], phrase.MachineNameOrID(o.MachineName, o.Machine))
 			}
 			return nil
 		})
@@ -256,7 +256,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 	}
 
 	for _, names := range later {
-		slices.SortFunc(names, nameset.Compare)
+		slices.SortFunc(names, nameset.CompareNatural)
 	}
 
 	return later, nil

@@ -148,7 +148,7 @@ func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
 	isWhole := n.selected.Batch != nil
 	for _, o := range n.Orders() {
 		if o.MayHaveRun() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
-			choice.mayHaveRun = append(choice.mayHaveRun, phrase.MachineName(o.MachineName, o.Machine))
+			choice.mayHaveRun = append(choice.mayHaveRun, phrase.MachineNameOrID(o.MachineName, o.Machine))
 			continue
 		}
 
@@ -158,7 +158,7 @@ func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
 
 		from := records.ofOrder(o)
 		if from == nil {
-			return choice, errNotRecorded(n.Batch(), "the order "+phrase.OrderName(o))
+			return choice, errNotRecorded(n.Batch(), "the order "+phrase.QualifiedOrderID(o))
 		}
 		choice.machinesBySource[from] = append(choice.machinesBySource[from], wire.MachineSortKey{Name: o.MachineName, ID: o.Machine})
 	}
@@ -168,7 +168,7 @@ func chooseRetry(n *RetryScope, records retrySources) (retryChoice, error) {
 		slices.SortFunc(machines, wire.MachineSortKey.Compare)
 	}
 
-	slices.SortFunc(choice.mayHaveRun, nameset.Compare)
+	slices.SortFunc(choice.mayHaveRun, nameset.CompareNatural)
 	return choice, nil
 }
 

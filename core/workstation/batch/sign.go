@@ -130,7 +130,7 @@ func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, 
 		return err
 	}
 	if touch {
-		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(pending), "machine", "machines"))
+		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.CountWithNoun(len(pending), "machine", "machines"))
 	}
 
 	signature, err := c.Key.Sign(tree.MessageToSign(), wire.NamespaceBatch)

@@ -42,7 +42,7 @@ func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
 	}
 
 	for _, loss := range slices.Sorted(maps.Keys(measured.PathsByLoss)) {
-		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.JoinNames(measured.PathsByLoss[loss]))
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.JoinNamesTruncated(measured.PathsByLoss[loss]))
 	}
 
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPieceBytes // checking the space would take as long as the upload

@@ -26,7 +26,7 @@ type Target struct {
 
 // MayHaveRunError returns the error for an order whose outcome is unknown because the plane was restored from a backup.
 func MayHaveRunError(o wire.OrderRecord) error {
-	name := phrase.OrderName(o)
+	name := phrase.QualifiedOrderID(o)
 	return fault.New(fault.Failure, o.Code,
 		"order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
 		WithSteps(remedy.Inspect("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))

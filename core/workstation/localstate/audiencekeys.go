@@ -79,8 +79,8 @@ func (s MachineKeys) FindWithAudienceKey(word string) (l Link, found bool, err e
 		}
 		x.byIDOrName = map[string][]Link{}
 		for _, l := range all {
-			x.byIDOrName[l.Machine] = append(x.byIDOrName[l.Machine], l)
-			x.byIDOrName[l.Name] = append(x.byIDOrName[l.Name], l)
+			x.byIDOrName[l.MachineID] = append(x.byIDOrName[l.MachineID], l)
+			x.byIDOrName[l.MachineName] = append(x.byIDOrName[l.MachineName], l)
 		}
 	}
 
@@ -119,7 +119,7 @@ func (s MachineKeys) readWithAudienceKey() ([]Link, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, Link{Machine: id, Name: a.Name})
+		all = append(all, Link{MachineID: id, MachineName: a.Name})
 	}
 
 	return all, nil

@@ -76,7 +76,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = durable.CreateFile(path, []byte(key.Secret().Reveal()+"\n"), 0o600)
+		err = durable.WriteNewFile(path, []byte(key.Secret().Reveal()+"\n"), 0o600)
 		if err != nil && !errors.Is(err, fs.ErrExist) { // another process may have created it first
 			return nil, fmt.Errorf("cannot write state: %w", err)
 		}
@@ -167,9 +167,9 @@ func WrapDepotError(err error) error {
 		return err
 	case errors.Is(err, depot.ErrPinMismatch):
 		return fault.New(fault.Refused, "depot_pin", "%w", err).
-			WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.PullHint)
+			WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.GitPullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
-		return fault.Of(err).WithHint(phrase.PullHint)
+		return fault.Of(err).WithHint(phrase.GitPullHint)
 	case errors.Is(err, depot.ErrShelfUnsupported), errors.Is(err, depot.ErrDirectoriesUnsupported), errors.Is(err, depot.ErrOwnTeamsUnsupported),
 		errors.Is(err, depot.ErrCannotFreeFetched):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)

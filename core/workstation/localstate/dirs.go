@@ -163,7 +163,7 @@ func (d Dirs) checkOwned(dir string) error {
 	case ok && int(sys.Uid) != d.UID:
 		return fmt.Errorf("%s belongs to uid %d, not to uid %d", dir, sys.Uid, d.UID)
 	case st.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), printable.Shell(dir))
+		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), printable.ShellCommand(dir))
 	}
 
 	return nil

@@ -17,7 +17,7 @@ const formerNamesFile = "former-names.json"
 // FindByFormerName returns the link that had this name before a colleague renamed its machine. The result has that name.
 func (s Links) FindByFormerName(name string) (l Link, found bool) {
 	l, found, _ = s.Get(s.formerNames()[name]) // the caller has read the links
-	l.Name = name
+	l.MachineName = name
 	return l, found
 }
 
@@ -40,7 +40,7 @@ func (s Links) saveFormerNames(machines []teamdir.Machine) error {
 	names := map[string]string{}
 	maps.Copy(names, before)
 	for _, m := range machines {
-		if name := links.Links[m.ID].Name; name != "" && name != m.Name && !m.Deleted {
+		if name := links.Links[m.ID].MachineName; name != "" && name != m.Name && !m.Deleted {
 			names[name] = m.ID
 		}
 	}
@@ -48,7 +48,7 @@ func (s Links) saveFormerNames(machines []teamdir.Machine) error {
 	for _, m := range machines {
 		if !m.Deleted {
 			delete(names, m.Name)
-			delete(names, m.Labels[naming.ReplacedLabel]) // the successor may be gone already
+			delete(names, m.Labels[naming.ReplacedByLabel]) // the successor may be gone already
 		}
 	}
 

@@ -32,7 +32,7 @@ type linkFile struct {
 // only when it changes.
 type linkStore struct {
 	writer linkWriter
-	file   durable.Cached[linkIndex]
+	file   durable.CachedJSON[linkIndex]
 }
 
 // linkIndex is the content of links.json, prepared for lookups. It must not be modified afterward.
@@ -49,7 +49,7 @@ func (x *linkIndex) prepare() {
 		}
 	}
 	x.sorted = slices.SortedFunc(maps.Values(x.Links), func(a, b Link) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Machine, b.Machine))
+		return cmp.Or(strings.Compare(a.MachineName, b.MachineName), strings.Compare(a.MachineID, b.MachineID))
 	})
 }
 
@@ -84,9 +84,9 @@ func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
 		return l, true, nil
 	}
 
-	first, _ := slices.BinarySearchFunc(x.sorted, word, func(l Link, name string) int { return strings.Compare(l.Name, name) })
+	first, _ := slices.BinarySearchFunc(x.sorted, word, func(l Link, name string) int { return strings.Compare(l.MachineName, name) })
 	end := first
-	for end < len(x.sorted) && x.sorted[end].Name == word {
+	for end < len(x.sorted) && x.sorted[end].MachineName == word {
 		end++
 	}
 
@@ -113,7 +113,7 @@ func (s Links) Save(ctx context.Context, l Link) error { return s.SaveAll(ctx, [
 func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	ids := make([]string, len(links))
 	for i, l := range links {
-		ids[i] = l.Machine
+		ids[i] = l.MachineID
 	}
 
 	if err := s.plane.Changes().queueForMachines(ChangeLink, ids); err != nil {
@@ -123,7 +123,7 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
-			m[l.Machine], holder[l.InstallationKey()] = l, l.Machine
+			m[l.MachineID], holder[l.InstallationKey()] = l, l.MachineID
 		}
 		maps.DeleteFunc(m, func(machine string, l Link) bool {
 			last, taken := holder[l.InstallationKey()]
@@ -169,8 +169,8 @@ func (s Links) copyLinks(ctx context.Context, from *Plane) error {
 	}
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		for _, l := range links {
-			if _, ok := m[l.Machine]; !ok {
-				m[l.Machine] = l
+			if _, ok := m[l.MachineID]; !ok {
+				m[l.MachineID] = l
 			}
 		}
 	})
@@ -189,9 +189,9 @@ func (s Links) Remove(ctx context.Context, machines ...string) error {
 // several links match, FindLink returns a usage error.
 func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
 	matches := []func(*Link) bool{
-		func(l *Link) bool { return l.Machine == machine },
-		func(l *Link) bool { return l.Name == machine },
-		func(l *Link) bool { return naming.Abbreviates(machine, l.Name, l.Machine) },
+		func(l *Link) bool { return l.MachineID == machine },
+		func(l *Link) bool { return l.MachineName == machine },
+		func(l *Link) bool { return naming.AbbreviatesMachine(machine, l.MachineName, l.MachineID) },
 	}
 
 	if exact {
@@ -212,7 +212,7 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 		case len(fit) > 1:
 			names := make([]string, len(fit))
 			for i, l := range fit {
-				names[i] = l.Name + " (" + l.Machine + ")"
+				names[i] = l.MachineName + " (" + l.MachineID + ")"
 				if l.Account != "" {
 					names[i] += " of account " + l.Account
 				}
@@ -244,9 +244,9 @@ func (s Links) AddIdentityFile(ctx context.Context, file string) error {
 // user's SSH configuration then chooses the key.
 func WithIdentityFile(args []string, file string) []string {
 	flags, err := sshconfig.ParseFlags(args)
-	if err != nil || len(flags.Identities) == 0 || slices.Contains(flags.Identities, file) {
+	if err != nil || len(flags.IdentityFiles) == 0 || slices.Contains(flags.IdentityFiles, file) {
 		return args
 	}
-	flags.Identities = append([]string{file}, flags.Identities...)
+	flags.IdentityFiles = append([]string{file}, flags.IdentityFiles...)
 	return flags.Args()
 }

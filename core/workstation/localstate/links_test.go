@@ -5,11 +5,11 @@ import "testing"
 func TestFindLinkOfPlaneAgreesWithSearch(t *testing.T) {
 	p := &Plane{dir: t.TempDir()}
 	links := []Link{
-		{Machine: "m_1", Name: "web"},
-		{Machine: "m_2", Name: "web-2"},
-		{Machine: "m_3", Name: "twin"},
-		{Machine: "m_4", Name: "twin"},
-		{Machine: "m_5", Name: "db"},
+		{MachineID: "m_1", MachineName: "web"},
+		{MachineID: "m_2", MachineName: "web-2"},
+		{MachineID: "m_3", MachineName: "twin"},
+		{MachineID: "m_4", MachineName: "twin"},
+		{MachineID: "m_5", MachineName: "db"},
 	}
 
 	if err := p.Links().SaveAll(t.Context(), links); err != nil {
@@ -20,8 +20,8 @@ func TestFindLinkOfPlaneAgreesWithSearch(t *testing.T) {
 		for _, exact := range []bool{false, true} {
 			want, wantFound, wantErr := FindLink(links, word, exact)
 			got, found, err := p.Links().Find(word, exact)
-			if got.Machine != want.Machine || found != wantFound || (err == nil) != (wantErr == nil) {
-				t.Errorf("%q, exact %t: got %q, %t, %v; want %q, %t, %v", word, exact, got.Machine, found, err, want.Machine, wantFound, wantErr)
+			if got.MachineID != want.MachineID || found != wantFound || (err == nil) != (wantErr == nil) {
+				t.Errorf("%q, exact %t: got %q, %t, %v; want %q, %t, %v", word, exact, got.MachineID, found, err, want.MachineID, wantFound, wantErr)
 			}
 		}
 	}

@@ -36,7 +36,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
 			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
-				a.RecordURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
+				a.RecordURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{MachineID: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 

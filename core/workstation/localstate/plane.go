@@ -78,7 +78,7 @@ var ErrNoPlane = errors.New("you are not logged in on this workstation")
 
 // firstLoginHint returns a hint that explains how to log in to a plane for the first time.
 func firstLoginHint(url string) string {
-	return "log in with fleet login " + printable.Shell(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
+	return "log in with fleet login " + printable.ShellCommand(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
 }
 
 // OpenPlane returns the plane with the given URL. An empty URL selects the plane that the user last logged

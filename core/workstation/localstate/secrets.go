@@ -20,12 +20,12 @@ const maxSecret = 4096 // bytes
 // ReadSecret reads a secret from a file. It fails if other accounts can access the file, and suggests the
 // chmod command that fixes this.
 func ReadSecret(path string) ([]byte, error) {
-	b, err := durable.ReadSecret(path, maxSecret)
+	b, err := durable.ReadUserSecretFile(path, maxSecret)
 	if errors.Is(err, durable.ErrNotPrivate) && isMountedSecret(path) {
-		return textfile.ReadFile(path, maxSecret)
+		return textfile.ReadDecoded(path, maxSecret)
 	}
 	if st, serr := os.Stat(path); errors.Is(err, durable.ErrNotPrivate) && serr == nil && st.Mode().Perm()&0o077 != 0 {
-		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", printable.Shell(path))
+		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", printable.ShellCommand(path))
 	}
 	return textfile.Decode(b), err
 }
@@ -46,7 +46,7 @@ func isMountedSecret(path string) bool {
 func ReadInvitation(path string) ([]byte, error) {
 	st, err := os.Stat(path)
 	if err == nil && st.Mode().Type() == fs.ModeNamedPipe && st.Mode().Perm()&0o002 == 0 {
-		return textfile.ReadFile(path, invitation.MaxSize)
+		return textfile.ReadDecoded(path, invitation.MaxSize)
 	}
 	return ReadSecret(path)
 }

@@ -73,7 +73,7 @@ func transportRules(d Dirs) ([]sshconfig.TransportRule, error) {
 // readSettingsFile reads and checks one configuration file. A missing file is empty.
 func readSettingsFile(d Dirs, path string) (settingsFile, error) {
 	var f settingsFile
-	b, err := textfile.ReadFile(path, 1<<20)
+	b, err := textfile.ReadDecoded(path, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
@@ -160,7 +160,7 @@ func unreadableSettingsError(d Dirs, path string, err error) error {
 	}
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot read configuration: %w", err)
 	if d.home() != "" && strings.HasPrefix(path, d.home()+"/") {
-		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, printable.Shell(path))
+		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, printable.ShellCommand(path))
 	}
 	return f.WithHint("your account needs read access to %s", path)
 }

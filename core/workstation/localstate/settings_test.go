@@ -43,7 +43,7 @@ func TestUnknownKeyIsError(t *testing.T) {
 			t.Fatal(err)
 		}
 		m, err := LoadSettings(d)
-		if want == nil && (err == nil || fault.Of(err).Exit != fault.Usage) || want != nil && (err != nil || !maps.Equal(m, want)) {
+		if want == nil && (err == nil || fault.Of(err).ExitStatus != fault.Usage) || want != nil && (err != nil || !maps.Equal(m, want)) {
 			t.Errorf("%q: LoadSettings: got %v, error %v; want the settings of this case, or a usage error", text, m, err)
 		}
 	}

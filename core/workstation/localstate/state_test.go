@@ -32,7 +32,7 @@ func login(t *testing.T, d Dirs, url string, ends time.Time) *Plane {
 
 func TestSessionIsPrivateAndExpires(t *testing.T) {
 	d := dirs(t)
-	if _, err := d.OpenPlane(""); !errors.Is(err, ErrNoPlane) || fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := d.OpenPlane(""); !errors.Is(err, ErrNoPlane) || fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatalf("err = %v", err)
 	}
 
@@ -52,7 +52,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	}
 
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
-	if _, err := p.Login().SessionToken(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().SessionToken(); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatalf("an ended session was used: %v", err)
 	}
 
@@ -61,7 +61,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := p.Login().SessionToken(); fault.Of(err).Exit != fault.NeedPerson {
+	if _, err := p.Login().SessionToken(); fault.Of(err).ExitStatus != fault.NeedPerson {
 		t.Fatalf("Session: got %v, want exit fault.NeedPerson", err)
 	}
 	if err := os.Chmod(filepath.Join(p.dir, "plane.json"), 0o644); err != nil {
@@ -75,7 +75,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 func TestStateIsPerPlane(t *testing.T) {
 	d := dirs(t)
 	a := login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := a.Links().Save(t.Context(), Link{Machine: "m_a", Name: "box"}); err != nil {
+	if err := a.Links().Save(t.Context(), Link{MachineID: "m_a", MachineName: "box"}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -107,13 +107,13 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 			t.Fatal(err)
 		}
 		if login[0] != "b" {
-			if err := p.Links().Save(t.Context(), Link{Machine: "m_" + login[0]}); err != nil {
+			if err := p.Links().Save(t.Context(), Link{MachineID: "m_" + login[0]}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 
-	if l, err := p.Links().All(); err != nil || len(l) != 1 || l[0].Machine != "m_a" {
+	if l, err := p.Links().All(); err != nil || len(l) != 1 || l[0].MachineID != "m_a" {
 		t.Errorf(`All: got %v, error %v; want 1 entry, l[0].Machine = "m_a" and no error`, l, err)
 	}
 	if u, err := p.URLs(); err != nil || !slices.Equal(u.Known, []string{"https://b.example", "https://a.example"}) {
@@ -127,7 +127,7 @@ func TestConcurrentLinkUpdatesLoseNone(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
-			if err := p.Links().Save(context.Background(), Link{Machine: fmt.Sprint("m_", i)}); err != nil {
+			if err := p.Links().Save(context.Background(), Link{MachineID: fmt.Sprint("m_", i)}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -143,13 +143,13 @@ func TestConcurrentLinkUpdatesLoseNone(t *testing.T) {
 // therefore replaces the old link.
 func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 	p := login(t, dirs(t), "https://a.example", time.Now().Add(time.Hour))
-	old := Link{Machine: "m_old", Name: "box", Host: "dana@box", DataDir: "/home/dana/d", SSHArgs: []string{"-p", "22"}}
+	old := Link{MachineID: "m_old", MachineName: "box", Host: "dana@box", DataDir: "/home/dana/d", SSHArgs: []string{"-p", "22"}}
 	account, port, without := old, old, old
-	account.Machine, account.Host = "m_account", "eve@box"
-	port.Machine, port.SSHArgs = "m_port", []string{"-p", "23"}
-	without.Machine, without.DataDir = "m_without", ""
+	account.MachineID, account.Host = "m_account", "eve@box"
+	port.MachineID, port.SSHArgs = "m_port", []string{"-p", "23"}
+	without.MachineID, without.DataDir = "m_without", ""
 	now := old
-	now.Machine = "m_new"
+	now.MachineID = "m_new"
 	for _, l := range []Link{old, account, port, without, now, now} {
 		if err := p.Links().Save(t.Context(), l); err != nil {
 			t.Fatal(err)
@@ -159,7 +159,7 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 	links, err := p.Links().All()
 	var ids []string
 	for _, l := range links {
-		ids = append(ids, l.Machine)
+		ids = append(ids, l.MachineID)
 	}
 
 	if slices.Sort(ids); err != nil || !slices.Equal(ids, []string{"m_account", "m_new", "m_port", "m_without"}) {
@@ -168,16 +168,16 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 }
 
 func TestFindLinkMatchesIDNameOrPrefix(t *testing.T) {
-	links := []Link{{Machine: "m_aaa", Name: "web"}, {Machine: "m_aab", Name: "web-1"}, {Machine: "m_b", Name: "db"}, {Machine: "m_c", Name: "db"}}
+	links := []Link{{MachineID: "m_aaa", MachineName: "web"}, {MachineID: "m_aab", MachineName: "web-1"}, {MachineID: "m_b", MachineName: "db"}, {MachineID: "m_c", MachineName: "db"}}
 	for arg, want := range map[string]string{"m_aaa": "m_aaa", "web": "m_aaa", "web-": "m_aab", "m_b": "m_b", "nope": ""} {
 		l, found, err := FindLink(links, arg, false)
-		if err != nil || l.Machine != want || found != (want != "") {
+		if err != nil || l.MachineID != want || found != (want != "") {
 			t.Errorf("FindLink for %s: %v, found %v, %v; want machine %q", arg, l, found, err, want)
 		}
 	}
 
 	for _, arg := range []string{"db", "m_aa", "we"} {
-		if _, _, err := FindLink(links, arg, false); fault.Of(err) == nil || fault.Of(err).Exit != fault.Usage {
+		if _, _, err := FindLink(links, arg, false); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%s: err = %v, want ambiguous", arg, err)
 		}
 	}

@@ -152,8 +152,8 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 	local, linked := links[m.ID]
 	if a.hasUnsavedChange[m.ID] {
 		// A job may never be able to save its link, which must still follow a colleague's rename.
-		if linked && m.Name != "" && local.Name == was.Name {
-			local.Name = m.Name
+		if linked && m.Name != "" && local.MachineName == was.Name {
+			local.MachineName = m.Name
 			links[m.ID] = local
 		}
 		return was.Imported
@@ -163,7 +163,7 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
 	if own && !moved {
 		if m.Name != "" {
-			local.Name = m.Name
+			local.MachineName = m.Name
 		}
 		links[m.ID] = local
 		return nil
@@ -181,9 +181,9 @@ func (a *applyRun) applyLink(links map[string]Link, m teamdir.Machine, personal 
 
 	kept, _ := sshconfig.ParseFlags(personal) // fleet wrote these flags, so they parse
 	flags.ConfigFile = kept.ConfigFile
-	flags.Identities = kept.Identities
+	flags.IdentityFiles = kept.IdentityFiles
 
-	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
+	link := Link{MachineID: m.ID, MachineName: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
 		DataDir: m.Link.DataDir, RuntimeDir: m.Link.RuntimeDir, Scope: m.Link.Scope, ServiceManager: m.Link.Manager}
 	if slices.Equal(link.DestinationArgs(), local.DestinationArgs()) {
 		link.LastResult, link.LastResultAt = local.LastResult, local.LastResultAt

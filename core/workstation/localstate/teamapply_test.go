@@ -46,7 +46,7 @@ func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
 }
 
 func (p planeWithTeam) link(host string, args ...string) {
-	if err := p.Links().Save(p.t.Context(), Link{Machine: teamMachineID, Host: host, SSHArgs: args}); err != nil {
+	if err := p.Links().Save(p.t.Context(), Link{MachineID: teamMachineID, Host: host, SSHArgs: args}); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -134,7 +134,7 @@ func TestLinkKeepsFormerNameUntilItIsTaken(t *testing.T) { // R56
 		{name: "free, with an unsaved link", unsaved: true, want: true},
 		{name: "of a machine that was deleted earlier", other: teamdir.Machine{Name: "web", Deleted: true}, want: true},
 		{name: "taken", other: teamdir.Machine{Name: "web"}},
-		{name: "replaced", labels: map[string]string{naming.ReplacedLabel: "web"}},
+		{name: "replaced", labels: map[string]string{naming.ReplacedByLabel: "web"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newPlaneWithTeam(t)

@@ -152,8 +152,8 @@ func (s Changes) MissingFromTeam() ([]TeamChange, error) {
 
 	var changes []TeamChange
 	for _, l := range links {
-		if shared[l.Machine].Link == nil {
-			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
+		if shared[l.MachineID].Link == nil {
+			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.MachineID})
 		}
 	}
 

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// PullStep is phrase.PullHint as a step.
-var PullStep = remedy.Fix(phrase.PullHint)
+// PullStep is phrase.GitPullHint as a step.
+var PullStep = remedy.Fix(phrase.GitPullHint)
 
 // CheckNotWithheld returns an error if the depot seems to be withholding a member list, because one of the team's
 // machines reports a newer list than this workstation received. The missing list may remove a member, so the caller

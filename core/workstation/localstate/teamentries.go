@@ -51,7 +51,7 @@ func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
 	names := map[string]string{}
 	for _, m := range machines {
 		if m.Deleted { // an older fleet stores no label, but the name still shows a replacement
-			names[m.ID] = cmp.Or(m.Labels[naming.ReplacedLabel], strings.TrimPrefix(m.Name, naming.ReplacedPrefix(m.ID)))
+			names[m.ID] = cmp.Or(m.Labels[naming.ReplacedByLabel], strings.TrimPrefix(m.Name, naming.ReplacedNamePrefix(m.ID)))
 		}
 	}
 	return names, err
@@ -59,7 +59,7 @@ func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
 
 // HasSelfChosenName reports whether the machine chose its own name, and no user has confirmed it yet.
 func (e TeamEntry) HasSelfChosenName() bool {
-	return e.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
+	return e.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue
 }
 
 // LabelsForPlane returns the labels that should also be at the plane. It omits the label that marks a self-chosen name as

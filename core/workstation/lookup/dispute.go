@@ -35,8 +35,8 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 // answer, for example because it is down, a previously recorded dispute still stands. If the plane answers and there is
 // no conflict, that record is cleared.
 func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
-	m, err := AtPlane(ctx, client, l.Name, true)
-	isConclusive := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
+	m, err := AtPlane(ctx, client, l.MachineName, true)
+	isConclusive := err == nil || fault.Of(err).ExitStatus == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
 		if err := checkLinkAgainstPlane(ctx, p, client, l, m.ID); err != nil {
 			return err
@@ -48,38 +48,38 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	case !recorded:
 		return nil
 	case isConclusive:
-		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: {}})
+		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.MachineName: {}})
 	}
 
-	return nameDisputeError(p, l.Name, d)
+	return nameDisputeError(p, l.MachineName, d)
 }
 
 // checkLinkAgainstPlane checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
 // and the linked machine still exists, it records the dispute and returns it as an error.
 func checkLinkAgainstPlane(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
-	if atPlane == l.Machine {
+	if atPlane == l.MachineID {
 		return nil
 	}
-	if _, err := client.Machine(ctx, l.Machine); err != nil && fault.Of(err).Exit == fault.NotFound {
+	if _, err := client.Machine(ctx, l.MachineID); err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 		return nil
 	}
-	d := localstate.Dispute{Linked: l.Machine, AtPlane: atPlane}
-	p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: d}) // the command stops, even if the state is read-only
-	return nameDisputeError(p, l.Name, d)
+	d := localstate.Dispute{Linked: l.MachineID, AtPlane: atPlane}
+	p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.MachineName: d}) // the command stops, even if the state is read-only
+	return nameDisputeError(p, l.MachineName, d)
 }
 
 func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute, bool) {
 	all, _ := p.Links().Disputes() // a damaged file must not keep a user from the machines
-	d := all[l.Name]
-	return d, d.Linked == l.Machine
+	d := all[l.MachineName]
+	return d, d.Linked == l.MachineID
 }
 
 func nameDisputeError(p *localstate.Plane, name string, d localstate.Dispute) *fault.Error {
 	hint := "use the ID; to accept the plane's names, link the machines again:"
 	links, _ := p.Links().All()
 	for _, l := range links {
-		if l.Machine == d.Linked || l.Machine == d.AtPlane {
-			hint += "\nfleet host link " + printable.Shell(append([]string{l.Machine, l.Host}, l.SSHArgs...)...)
+		if l.MachineID == d.Linked || l.MachineID == d.AtPlane {
+			hint += "\nfleet host link " + printable.ShellCommand(append([]string{l.MachineID, l.Host}, l.SSHArgs...)...)
 		}
 	}
 
@@ -95,7 +95,7 @@ func nameDisputeError(p *localstate.Plane, name string, d localstate.Dispute) *f
 // CheckRecordedDispute returns an error if a dispute about the link's name is recorded. It does not ask the plane.
 func CheckRecordedDispute(p *localstate.Plane, l localstate.Link) error {
 	if d, recorded := recordedDispute(p, l); recorded {
-		return nameDisputeError(p, l.Name, d)
+		return nameDisputeError(p, l.MachineName, d)
 	}
 	return nil
 }

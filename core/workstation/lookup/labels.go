@@ -149,7 +149,7 @@ func SkipUnmatched(p *localstate.Plane, text string, machines []*Machine) error 
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.Match(own) {
 			m.SkipErr = fault.New(fault.Refused, "label_disputed",
-				"left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
+				"left out: the machine's labels in the team's directory do not match %s", printable.ShellCommand(text))
 		}
 	}
 

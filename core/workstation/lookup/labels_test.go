@@ -90,7 +90,7 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 	m := wire.Machine{ID: wire.NewMachineID(), Name: "web"}
 	for linked, swapped := range map[string]bool{m.ID: false, wire.NewMachineID(): true} {
 		p, client := planeWith(t, m, "")
-		link := localstate.Link{Machine: linked, Name: "web", Host: "web.example"}
+		link := localstate.Link{MachineID: linked, MachineName: "web", Host: "web.example"}
 		if err := p.Links().Save(t.Context(), link); err != nil {
 			t.Fatal(err)
 		}

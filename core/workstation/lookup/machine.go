@@ -52,7 +52,7 @@ func WithLinks(p *localstate.Plane, rows []wire.MachineSortKey) ([]Machine, erro
 
 	by := make(map[string]*localstate.Link, len(links))
 	for i := range links {
-		by[links[i].Machine] = &links[i]
+		by[links[i].MachineID] = &links[i]
 	}
 
 	out := make([]Machine, len(rows))

@@ -19,7 +19,7 @@ func CheckNameOrID(word string) error {
 	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
 		if _, err := wire.ParseSelector(word); err == nil && word != "" {
-			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", printable.Shell(word))
+			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", printable.ShellCommand(word))
 		}
 		return f
 	}
@@ -121,5 +121,5 @@ func matchesMachine(word string, m wire.Machine, exact bool) bool {
 	if exact {
 		return m.ID == word || m.Name == word
 	}
-	return naming.Abbreviates(word, m.Name, m.ID)
+	return naming.AbbreviatesMachine(word, m.Name, m.ID)
 }

@@ -62,7 +62,7 @@ func isNameTaken(p *localstate.Plane, name string) bool {
 
 // FromLink returns the machine that a link leads to.
 func FromLink(l localstate.Link) Machine {
-	return Machine{ID: l.Machine, Name: l.Name, Link: &l}
+	return Machine{ID: l.MachineID, Name: l.MachineName, Link: &l}
 }
 
 // CheckSignedName returns an error if the plane resolved "word" to the machine atPlane, but the team's directory gives
@@ -85,7 +85,7 @@ func CheckSignedName(p *localstate.Plane, word, atPlane string) error {
 func predecessors(p *localstate.Plane, name string) (names []string) {
 	entries, _ := p.TeamEntries().All()
 	for _, e := range entries {
-		if name != "" && e.Labels[naming.ReplacedLabel] == name {
+		if name != "" && e.Labels[naming.ReplacedByLabel] == name {
 			names = append(names, cmp.Or(e.Name, e.ID))
 		}
 	}
@@ -93,11 +93,11 @@ func predecessors(p *localstate.Plane, name string) (names []string) {
 	links, _ := p.Links().All()
 	for _, relay := range p.Relays().All() {
 		current, _ := p.MachineKeys().Name(relay.Machine)
-		links = append(links, localstate.Link{Machine: relay.Machine, Name: current})
+		links = append(links, localstate.Link{MachineID: relay.Machine, MachineName: current})
 	}
 	for _, l := range links { // without a team, only the name shows the replacement
-		if l.Name == naming.ReplacedPrefix(l.Machine)+name {
-			names = append(names, l.Name)
+		if l.MachineName == naming.ReplacedNamePrefix(l.MachineID)+name {
+			names = append(names, l.MachineName)
 		}
 	}
 

@@ -39,7 +39,7 @@ func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback p
 		}
 
 		s.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
-			rollback.From.Mark(), phrase.JoinNames(history.NamesOf(late)))
+			rollback.From.Mark(), phrase.JoinNamesTruncated(history.NamesOf(late)))
 		more, err := s.planRepublishFor(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return SentBatch{}, err

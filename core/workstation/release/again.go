@@ -124,9 +124,9 @@ func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, cont
 
 func (s *Snapshot) printEntryChanges(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
-		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.JoinNames(changed), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.JoinNamesTruncated(changed), r.Name)
 	}
 	if len(same) > 0 {
-		s.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.JoinNames(same), r.Name)
+		s.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.JoinNamesTruncated(same), r.Name)
 	}
 }

@@ -101,7 +101,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 		return err
 	}
 	if len(unused) > 0 {
-		s.client.Progress.Notef("fleet: %s keeps its previous per-machine files for %s, because no machine has such a name", r.Name, phrase.JoinNames(unused))
+		s.client.Progress.Notef("fleet: %s keeps its previous per-machine files for %s, because no machine has such a name", r.Name, phrase.JoinNamesTruncated(unused))
 	}
 
 	set.WarnUnmatched()

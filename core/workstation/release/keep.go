@@ -69,7 +69,7 @@ func quoteCommand(w orderspec.Work) string {
 	for i, word := range w.Argv {
 		words[i] = string(word)
 	}
-	return printable.Shell(words...)
+	return printable.ShellCommand(words...)
 }
 
 // Keep accepts the versions that DescribeVersionsToKeep has described. It then restores their health checks and waiting orders.

@@ -48,7 +48,7 @@ func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selecti
 	var names []string
 	_, _ = s.client.Client.EachMachine(ctx, *selection.Filter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
-			names = append(names, strings.Clone(phrase.MachineName(m.Name, m.ID)))
+			names = append(names, strings.Clone(phrase.MachineNameOrID(m.Name, m.ID)))
 		}
 		if len(names) == maxSkippedNames {
 			return errTooMany
@@ -62,7 +62,7 @@ func (s *Snapshot) findSkippedMachines(ctx context.Context, name string, selecti
 func (s *Snapshot) printSkippedMachines(name string, names []string) {
 	if len(names) > 0 {
 		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
-			name, phrase.JoinNames(names), phrase.PullHint)
+			name, phrase.JoinNamesTruncated(names), phrase.GitPullHint)
 	}
 }
 

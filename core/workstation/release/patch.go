@@ -72,7 +72,7 @@ func (s *sender) suggestAllowPatches(r *history.Release) []string {
 	if err != nil || !own.HasAllowlist() || signerfile.AllowsPatches(own.Signer) {
 		return nil
 	}
-	grant := printable.Shell("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")
+	grant := printable.ShellCommand("fleet", "team", "add", own.Comment, "--keep-limits", "--allow-patches")
 	return []string{"to let this job make patches from the versions that others publish from now on, an administrator can run: " + grant}
 }
 
@@ -216,7 +216,7 @@ func (s *sender) reportPatchFailure(ready *preparedDelivery, base string, size i
 	if ready.Version.Rollback { // most machines still have the files of their previous version
 		note = s.client.Progress.Verbosef
 	}
-	note("fleet: %s must download all of %s (%s): %s", phrase.JoinNames(names), ready.Version.Mark(), phrase.DecimalSize(size), why)
+	note("fleet: %s must download all of %s (%s): %s", phrase.JoinNamesTruncated(names), ready.Version.Mark(), phrase.DecimalSize(size), why)
 }
 
 // patchMaker makes the patches that lead to one archive.

@@ -37,7 +37,7 @@ func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.RetryScope, opts 
 		return nil, err
 	}
 	if len(ready.frozenMachines) > 0 {
-		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNames(history.NamesOf(ready.frozenMachines)))
+		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.JoinNamesTruncated(history.NamesOf(ready.frozenMachines)))
 	}
 
 	plan.AddOverrideWarnings(r, d)

@@ -116,7 +116,7 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 	}
 
 	maps.Copy(fresh, s.sender.entriesOf(r, versions[0]).NewEntries)
-	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
+	added := slices.SortedFunc(maps.Keys(fresh), nameset.CompareNatural)
 	verb := "would add"
 	if !s.client.DryRun {
 		verb = "added"
@@ -126,7 +126,7 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 	}
 
 	if len(added) > 0 {
-		s.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.JoinNames(added), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.JoinNamesTruncated(added), r.Name)
 	}
 
 	return nil

@@ -73,7 +73,7 @@ func unusedAdmissions(ctx context.Context, client *planeclient.Client, withToken
 	for _, m := range list.Machines {
 		if m.Admission != nil && !m.Admission.Expired && m.Credential.IssuedAt != nil {
 			_, joinToken := slices.BinarySearch(withToken, m.ID)
-			found = append(found, joinFile{name: phrase.MachineName(m.Name, m.ID), machineID: m.ID, createdAt: m.Credential.IssuedAt.Time, hasJoinToken: joinToken})
+			found = append(found, joinFile{name: phrase.MachineNameOrID(m.Name, m.ID), machineID: m.ID, createdAt: m.Credential.IssuedAt.Time, hasJoinToken: joinToken})
 		}
 	}
 	return found, err
@@ -140,8 +140,8 @@ func (files Files) namesWhere(selects func(joinFile) bool) (names Names) {
 		}
 	}
 
-	slices.SortFunc(names.Admissions, nameset.Compare)
-	slices.SortFunc(names.Images, nameset.Compare)
+	slices.SortFunc(names.Admissions, nameset.CompareNatural)
+	slices.SortFunc(names.Images, nameset.CompareNatural)
 	names.Images = slices.Compact(names.Images)
 	return names
 }

@@ -218,8 +218,8 @@ func writeState[T any](dir, name string, value T) error {
 }
 
 // hostKeyPins returns the host key pins of all machines that are not deleted, without duplicates.
-func hostKeyPins(machines []teamdir.Machine) []hostkey.Entry {
-	var entries []hostkey.Entry
+func hostKeyPins(machines []teamdir.Machine) []hostkey.ServerPins {
+	var entries []hostkey.ServerPins
 	seen := map[teamdir.Pin]bool{}
 	for _, m := range machines {
 		for _, pin := range m.Pins {
@@ -228,7 +228,7 @@ func hostKeyPins(machines []teamdir.Machine) []hostkey.Entry {
 				continue
 			}
 			seen[pin] = true
-			entries = append(entries, hostkey.Entry{Name: pin.Host, Chain: pin.Via, Keys: []hostkey.Pin{hostkey.PinOf(key, hostkey.ByTeam)}})
+			entries = append(entries, hostkey.ServerPins{Name: pin.Host, JumpChain: pin.Via, PinnedKeys: []hostkey.Pin{hostkey.PinOf(key, hostkey.ByTeam)}})
 		}
 	}
 

@@ -134,7 +134,7 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []string) {
 	for _, m := range machines {
 		if !m.Deleted && key.IsValidOn(m.AudienceKey) {
-			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.DisplayName()))
+			names = append(names, cmp.Or(m.Labels[naming.ReplacedByLabel], m.DisplayName()))
 		}
 	}
 	return names
@@ -142,8 +142,8 @@ func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []st
 
 // RegrantCommand returns the command that moves the access of a key with --on from replaced machines to their replacements.
 func RegrantCommand(member string, key wire.Signer, machines []teamdir.Machine) string {
-	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.Fold(scopedMachineNames(key, machines)), ","))
-	return printable.Shell("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
+	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.FoldIntoRanges(scopedMachineNames(key, machines)), ","))
+	return printable.ShellCommand("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
 }
 
 func (a *Access) addLogin(persons []wire.Person) {
@@ -183,7 +183,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 	}
 
 	return slices.SortedFunc(maps.Values(found), func(a, b Access) int {
-		return cmp.Or(cmp.Compare(a.Key, b.Key), nameset.Compare(a.Machines[0], b.Machines[0]))
+		return cmp.Or(cmp.Compare(a.Key, b.Key), nameset.CompareNatural(a.Machines[0], b.Machines[0]))
 	})
 }
 
@@ -263,5 +263,5 @@ func (k KeyExpiry) ExtendCommand(day time.Time) string {
 	if k.OneOfSeveral {
 		words = append(words, "--key", k.Key)
 	}
-	return printable.Shell(words...) + " && fleet team sync"
+	return printable.ShellCommand(words...) + " && fleet team sync"
 }

@@ -202,7 +202,7 @@ func syncOnce(ctx context.Context, deps Deps, at depot.Location) (again bool, er
 
 	if strays := len(m.UnsentFiles(editor.Accepted)); strays > 0 {
 		deps.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
-			phrase.Count(strays, "file", "files"), v.Dir)
+			phrase.CountWithNoun(strays, "file", "files"), v.Dir)
 	}
 
 	m.reconcileKeyBackup(ctx, deps)
@@ -259,7 +259,7 @@ func (m *mirror) adoptLateChanges(ctx context.Context, editor *Editor) error {
 		return err
 	}
 	editor.deps.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s",
-		phrase.JoinNames(adopted))
+		phrase.JoinNamesTruncated(adopted))
 	return editor.rereadAfterWrite(ctx, err)
 }
 

@@ -70,7 +70,7 @@ func (r *Removal) warnAboutImages(s Printer, images []teamdir.Image) {
 		if image.By == r.Name && !image.Retired && !named[image.Name] {
 			named[image.Name] = true
 			s.Notef("%s built the image %s; if the image file was still on a stolen workstation, run: fleet image retire %s",
-				r.Name, image.Name, printable.Shell(image.Name))
+				r.Name, image.Name, printable.ShellCommand(image.Name))
 		}
 	}
 }

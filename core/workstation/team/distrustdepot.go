@@ -103,7 +103,7 @@ func (c depotChoice) explain(out Printer) {
 		return
 	case c.after == c.before && !c.oldestStateAt.IsZero():
 		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.",
-			c.after.URL, printable.Time(c.oldestStateAt))
+			c.after.URL, printable.LocalTime(c.oldestStateAt))
 		return
 	case c.after == c.before:
 		out.Notef("The team keeps its depot %s, which you chose or used to join.", c.after.URL)
@@ -127,7 +127,7 @@ func useDepotCommand(at depot.Location) string {
 	if at.Pin != "" {
 		words = append(words, "--pin", at.Pin)
 	}
-	return printable.Shell(words...)
+	return printable.ShellCommand(words...)
 }
 
 // apply switches to the chosen depot, as fleet depot use would. The change is only queued here, and is signed for the

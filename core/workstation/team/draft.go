@@ -149,7 +149,7 @@ func (d *draft) setDepot() error {
 // has removed the pin, it clears the pin in those entries.
 func (d *draft) setPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.ChainSeparator)
-	own, err := d.hostKeys.OwnPins(hostkey.Server{Name: name, Chain: chain})
+	own, err := d.hostKeys.OwnPins(hostkey.ServerID{Name: name, JumpChain: chain})
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		return err
 	}
 
-	route, err := localstate.SSHResolver(deps.Dirs.Getenv).Chain(ctx, l.Host, flags)
+	route, err := localstate.SSHResolver(deps.Dirs.Getenv).ResolveChain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
 		shared, err = sharedLink(l, route, deps.Dirs.Getenv("HOME"))
@@ -206,7 +206,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		if err := cmp.Or(ownErr, teamsErr); err != nil {
 			return err
 		}
-		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.Chain, Key: pinnedKeyLine(append(own, teams...))})
+		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.JumpChain, Key: pinnedKeyLine(append(own, teams...))})
 	}
 
 	return nil
@@ -239,7 +239,7 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	}
 
 	namesHome := func(text string) bool { return len(home) > 1 && strings.Contains(text, home+"/") }
-	if link.ProxyCommand != "" && (target.ProxyFD || namesHome(link.ProxyCommand)) {
+	if link.ProxyCommand != "" && (target.ProxyPassesFD || namesHome(link.ProxyCommand)) {
 		return nil, errors.New("its ProxyCommand refers to a file in your home directory, or needs ProxyUseFdpass")
 	}
 

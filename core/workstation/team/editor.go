@@ -235,7 +235,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.Replace
 	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // with --distrust and a chain, they were already listed for review
 		adopted := joinMachineNames(replaced.Adopted)
 		if t.deps.FollowUps != nil {
-			adopted = phrase.Count(len(replaced.Adopted), "machine", "machines")
+			adopted = phrase.CountWithNoun(len(replaced.Adopted), "machine", "machines")
 		}
 		t.deps.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
@@ -243,7 +243,7 @@ func (t *Editor) acceptWrittenList(ctx context.Context, replaced teamdir.Replace
 	if len(replaced.Dropped) > 0 {
 		dropped := joinMachineNames(replaced.Dropped)
 		if t.deps.FollowUps != nil {
-			dropped = strings.Join(nameset.Fold(machineNames(replaced.Dropped)), ", ")
+			dropped = strings.Join(nameset.FoldIntoRanges(machineNames(replaced.Dropped)), ", ")
 		}
 		t.deps.followUpPrinter().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}

@@ -80,7 +80,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, deps Deps, agree func() er
 	switch {
 	case deps.Quiet:
 	case deps.FollowUps != nil && isReviewed:
-		deps.Notef("list %d removes %s of %s", list.Number+1, phrase.Count(len(keys), "key", "keys"), r.Name)
+		deps.Notef("list %d removes %s of %s", list.Number+1, phrase.CountWithNoun(len(keys), "key", "keys"), r.Name)
 	default:
 		deps.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
 	}

@@ -83,7 +83,7 @@ func UnusedInviteFileName(member string) string {
 
 // InviteCommand returns the command that invites a member again.
 func InviteCommand(member string) string {
-	return printable.Shell("fleet", "team", "add", member, "--invite", UnusedInviteFileName(member))
+	return printable.ShellCommand("fleet", "team", "add", member, "--invite", UnusedInviteFileName(member))
 }
 
 func depotLocationOf(d *invitation.Directory) depot.Location {

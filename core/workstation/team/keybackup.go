@@ -97,7 +97,7 @@ func explainKeyBackup(deps Deps) {
 	at := deps.Plane.Team().Settings.Depot
 	deps.Notef("While you are the only administrator, the depot keeps a backup of the team's key, encrypted for your SSH key. To opt out: fleet team backup --off")
 	deps.Notef("Save your private key file and this command, which sets up a new workstation:")
-	deps.Notef("  %s", printable.Shell("fleet", "team", "recover", at.URL, "--pin", at.Pin))
+	deps.Notef("  %s", printable.ShellCommand("fleet", "team", "recover", at.URL, "--pin", at.Pin))
 }
 
 // storeKeyBackup uploads a backup for the user's login key, and deletes the backups for the user's removed keys.

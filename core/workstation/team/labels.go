@@ -86,5 +86,5 @@ func (d LabelDispute) labelCommand(from, to map[string]string) string {
 		words = append(words, key+"-")
 	}
 	slices.Sort(words)
-	return "fleet label " + d.Machine + " " + printable.Shell(words...)
+	return "fleet label " + d.Machine + " " + printable.ShellCommand(words...)
 }

@@ -31,7 +31,7 @@ func linksByID(p *localstate.Plane) (map[string]localstate.Link, error) {
 	links, err := p.Links().All()
 	byID := make(map[string]localstate.Link, len(links))
 	for _, l := range links {
-		byID[l.Machine] = l
+		byID[l.MachineID] = l
 	}
 	return byID, err
 }

@@ -27,13 +27,13 @@ func (d *draft) proposeName(m *teamdir.Machine, link localstate.Link, audienceKe
 	case audienceKey.Name != "": // the user has named the machine when admitting it
 		d.userNames[m.ID] = audienceKey.Name
 	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
-		d.userNames[m.ID] = link.Name
+		d.userNames[m.ID] = link.MachineName
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
-		d.userNames[m.ID] = link.Name
-	case isNameOfHost(link.Name, link.Host): // the name comes from the SSH host that the user typed
-		d.userNames[m.ID] = link.Name
+		d.userNames[m.ID] = link.MachineName
+	case isNameOfHost(link.MachineName, link.Host): // the name comes from the SSH host that the user typed
+		d.userNames[m.ID] = link.MachineName
 	default: // the machine may have chosen the name
-		d.unconfirmedNames[m.ID] = link.Name
+		d.unconfirmedNames[m.ID] = link.MachineName
 	}
 }
 
@@ -65,7 +65,7 @@ func (d *draft) resolveNames() {
 		m := d.machines[id]
 		delete(d.unconfirmedNames, id)
 		isNamed := d.trySetName(m, d.userNames[id], holders)
-		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
+		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue
 		if isNamed && hadOwnName && d.isNameConfirmed[id] {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
 		}
@@ -78,7 +78,7 @@ func (d *draft) resolveNames() {
 		// first kind with the second, or a user who confirms the name would unknowingly confirm the machine too.
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 		if !isUnconfirmed && d.trySetName(m, d.unconfirmedNames[id], holders) {
-			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.SelfChosenName, On: true})
+			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.UnconfirmedNameValue, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}
@@ -111,7 +111,7 @@ func (d *draft) dropContestedNames() {
 func ConfirmNamesAdvice(names []string) string {
 	return fmt.Sprintf(
 		"until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
-		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
+		printable.ShellCommand(nameset.FoldIntoRanges(names)...), naming.UnconfirmedLabel)
 }
 
 // trySetName sets an entry's name, and reports whether it could. "holders" maps the names in use to machine IDs. An

@@ -62,11 +62,11 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 		deleted            bool
 		wantName, wantMark string
 	}{
-		"typed":                          {"typed", "new", naming.SelfChosenName, false, "new", ""},
-		"typed again":                    {"typed", "old", naming.SelfChosenName, false, "old", ""},
-		"typed, but taken":               {"typed", "web", naming.SelfChosenName, false, "", naming.SelfChosenName},
+		"typed":                          {"typed", "new", naming.UnconfirmedNameValue, false, "new", ""},
+		"typed again":                    {"typed", "old", naming.UnconfirmedNameValue, false, "old", ""},
+		"typed, but taken":               {"typed", "web", naming.UnconfirmedNameValue, false, "", naming.UnconfirmedNameValue},
 		"typed for an unconfirmed copy":  {"typed", "new", "image", false, "new", "image"},
-		"stored on this computer":        {"stored", "new", naming.SelfChosenName, false, "new", naming.SelfChosenName},
+		"stored on this computer":        {"stored", "new", naming.UnconfirmedNameValue, false, "new", naming.UnconfirmedNameValue},
 		"name of a deleted machine":      {"typed", "gone", "", false, "gone", ""},
 		"for a deleted machine":          {"typed", "new", "", true, "old", ""},
 		"invalid":                        {"claimed", "a b", "", false, "old", ""},

@@ -61,8 +61,8 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		{"unsaved deletion", func(r *Readmitter) {
 			r.UnsavedChanges = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, Subject: id}}
 		}, "unsaved"},
-		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedLabel] = "spare" }, "was replaced"},
-		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedPrefix(id) + "kiosk" }, "was replaced"},
+		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedByLabel] = "spare" }, "was replaced"},
+		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedNamePrefix(id) + "kiosk" }, "was replaced"},
 		{"only a join key", func(r *Readmitter) { r.Entries[0].Key = ""; only(signed(oneTime, url, same))(r) }, "not recorded"},
 		{"join key as key", func(r *Readmitter) { r.Entries[0].Key = oneTime.Public(); only(signed(oneTime, url, same))(r) }, "not recorded"},
 
@@ -130,7 +130,7 @@ func TestForgottenMachines(t *testing.T) { // R57
 		{"not at the plane", recorded, nil, true},
 		{"not at the plane, and without a key", teamdir.Machine{ID: id}, nil, true},
 		{"deleted", teamdir.Machine{ID: id, Key: own.Public(), Deleted: true}, nil, false},
-		{"replaced", teamdir.Machine{ID: id, Key: own.Public(), Labels: map[string]string{naming.ReplacedLabel: "spare"}}, nil, false},
+		{"replaced", teamdir.Machine{ID: id, Key: own.Public(), Labels: map[string]string{naming.ReplacedByLabel: "spare"}}, nil, false},
 		{"used its admission after the backup", recorded, admission, true},
 		{"has not used its admission", teamdir.Machine{ID: id}, admission, false},
 		{"rotated twice", recorded, joined(wire.Absent, 1), true},

@@ -199,7 +199,7 @@ func (u *planeRepair) repairLogin(ctx context.Context, member teamdir.Person, h 
 		return err
 	}
 
-	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
+	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.CountWithNoun(len(grant.Request.Keys), "key", "keys"))
 	return u.registerAddedKeys(ctx, member, grant.Person)
 }
 
@@ -266,7 +266,7 @@ func (u *planeRepair) repairMachines(ctx context.Context) error {
 }
 
 func (u *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, row wire.Machine) error {
-	was := phrase.MachineName(row.Name, row.ID)
+	was := phrase.MachineNameOrID(row.Name, row.ID)
 	if entry.Deleted {
 		if _, err := u.client.Delete(ctx, entry.ID); err != nil {
 			return err

@@ -26,7 +26,7 @@ func RestoreFiles(ctx context.Context, deps Deps) error {
 
 	restored, err := editor.RestoreMissing()
 	if restored > 0 && !deps.Quiet {
-		deps.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), deps.Plane.Team().Dir,
+		deps.Notef("restored %s in %s%s", phrase.CountWithNoun(restored, "file", "files"), deps.Plane.Team().Dir,
 			TextIfGit(deps.Plane.Team(), "; commit the change to share it with your team"))
 	}
 
@@ -102,7 +102,7 @@ func Save(ctx context.Context, deps Deps) error {
 		return err
 	}
 	if written > 0 {
-		deps.remindToCommit("changed %s in %s; commit the change to share it with your team", phrase.Count(written, "entry", "entries"), deps.Plane.Team().Dir)
+		deps.remindToCommit("changed %s in %s; commit the change to share it with your team", phrase.CountWithNoun(written, "entry", "entries"), deps.Plane.Team().Dir)
 	}
 
 	editor.Close()

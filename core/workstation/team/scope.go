@@ -61,7 +61,7 @@ func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machin
 	names := nameset.NewSet(s.Names)
 	for _, m := range machines {
 		name := m.Name
-		if m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName {
+		if m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue {
 			name = ""
 		}
 		matchesNames := len(s.Names) == 0 || names.Has(name, m.ID)
@@ -70,7 +70,7 @@ func (s MachineScope) Match(machines []teamdir.Machine) (chosen []teamdir.Machin
 		}
 	}
 
-	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.Compare(a.DisplayName(), b.DisplayName()) })
+	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.CompareNatural(a.DisplayName(), b.DisplayName()) })
 	return chosen, nil
 }
 

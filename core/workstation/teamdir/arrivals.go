@@ -103,7 +103,7 @@ func (r *Arrivals) arrivedAfter(digest teamlist.Digest, t time.Time) bool {
 // holds a file's content, it reads the file from the team's directory.
 func (r *Arrivals) filesInForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
 	if t.Before(r.Since) {
-		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.Time(r.Since.Add(time.Second)))
+		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.LocalTime(r.Since.Add(time.Second)))
 	}
 
 	current := map[teamlist.Digest]teamlist.File{}

@@ -48,7 +48,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 		return "", err
 	}
 
-	err = durable.CreateFile(filepath.Join(dir, "README"), []byte(readme), 0o644)
+	err = durable.WriteNewFile(filepath.Join(dir, "README"), []byte(readme), 0o644)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}

@@ -136,7 +136,7 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 func diffMachine(was, next Machine) machineChange {
 	all := []string{partName, partLink, partKey, partAddress, partDeleted}
 	if next.Deleted {
-		all = []string{partDeleted, partLabel + naming.ReplacedLabel}
+		all = []string{partDeleted, partLabel + naming.ReplacedByLabel}
 	}
 
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(was.Labels)), slices.Sorted(maps.Keys(next.Labels))) {

@@ -40,11 +40,11 @@ type Machine struct {
 	Pins            []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
-// AsDeleted returns what remains of a deleted machine. It keeps the name and naming.ReplacedLabel, because releases use
+// AsDeleted returns what remains of a deleted machine. It keeps the name and naming.ReplacedByLabel, because releases use
 // them to find the machine that has taken its place.
 func (m *Machine) AsDeleted() Machine {
 	deleted := Machine{Header: m.Header, ID: m.ID, Name: m.Name, Deleted: true}
-	deleted.copyLabel(m, partLabel+naming.ReplacedLabel)
+	deleted.copyLabel(m, partLabel+naming.ReplacedByLabel)
 	return deleted
 }
 
@@ -69,7 +69,7 @@ type Link struct {
 }
 
 // UsesSudo reports whether each user logs in to their own account on the host, and then reaches Account through sudo.
-func (l *Link) UsesSudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoMark) }
+func (l *Link) UsesSudo() bool { return strings.HasPrefix(l.Manager, sshlink.SudoServiceManagerPrefix) }
 
 // Pin is the host key of an SSH server.
 type Pin struct {
@@ -98,7 +98,7 @@ func (l *Link) LocalProgram() string {
 
 // Destination converts the link to an ssh destination and flags.
 func (l *Link) Destination() (string, sshconfig.Flags) {
-	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().OptionPairs()}
+	flags := sshconfig.Flags{Port: l.Port, ProxyJump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().OptionPairs()}
 	if l.HostKeyAlias != "" {
 		flags.Options = append(flags.Options, "HostKeyAlias="+l.HostKeyAlias)
 	}

@@ -24,7 +24,7 @@ import (
 func (m *machineChange) isRemoval(name string) bool {
 	key, isLabel := strings.CutPrefix(name, partLabel)
 	if _, isSet := m.Labels[key]; isLabel && !isSet {
-		return key != naming.UnconfirmedLabel && key != naming.ReplacedLabel
+		return key != naming.UnconfirmedLabel && key != naming.ReplacedByLabel
 	}
 	return name == partDeleted && m.Deleted
 }
@@ -146,7 +146,7 @@ func FoldMachineLines(lines []string) (folded []string) {
 	}
 
 	for changes, machines := range names {
-		folded = append(folded, "machine "+strings.Join(nameset.Fold(machines), ", ")+": "+changes)
+		folded = append(folded, "machine "+strings.Join(nameset.FoldIntoRanges(machines), ", ")+": "+changes)
 	}
 
 	slices.Sort(folded)

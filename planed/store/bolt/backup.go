@@ -31,7 +31,7 @@ type BackupError struct {
 }
 
 func (e *BackupError) Error() string {
-	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.Time(e.At))
+	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.LocalTime(e.At))
 }
 
 // MarkBackup compacts a file written by Store.Backup, and marks it so that a plane refuses to use it without a restore.

@@ -124,7 +124,7 @@ func (b *batchCache) isHeldForHealth(mark wire.ReleaseMark) (held bool, err erro
 }
 
 func isReplaced(r *machine.Row) bool {
-	_, replaced := r.Labels[naming.ReplacedLabel]
+	_, replaced := r.Labels[naming.ReplacedByLabel]
 	return replaced
 }
 

@@ -21,7 +21,7 @@ func ReadDSN(file string) (secret.Text, error) {
 		return secret.Text{}, errors.New("--postgres-dsn-file must be the path of a file that contains the connection string, not the string itself")
 	}
 
-	b, err := durable.ReadSecret(file, 16<<10)
+	b, err := durable.ReadUserSecretFile(file, 16<<10)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
 	}

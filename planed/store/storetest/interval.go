@@ -33,19 +33,19 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 	}
 
 	checkIn(0, 0)
-	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "10m"}})
+	label(store.LabelChange{Set: map[string]string{naming.CheckInIntervalLabel: "10m"}})
 	expect(3, wire.Absent) // the machine does not know its new interval yet
 	checkIn(4, 10)
 	checkIn(14, 10)
 	expect(34, wire.Present)
 	expect(35, wire.Absent)
 
-	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "2m"}})
+	label(store.LabelChange{Set: map[string]string{naming.CheckInIntervalLabel: "2m"}})
 	expect(34, wire.Present)
 	checkIn(40, 2)
 	expect(45, wire.Absent)
 
-	label(store.LabelChange{Remove: []string{naming.IntervalLabel}})
+	label(store.LabelChange{Remove: []string{naming.CheckInIntervalLabel}})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

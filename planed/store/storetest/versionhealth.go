@@ -76,7 +76,7 @@ func healthHoldOutlastsFixOfFailingMachine(t *testing.T, f Fixture) { // R53
 func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 	r := newRollout(t, f, 3, wire.Pacing{})
 	late := r.boxes[2]
-	removals := []store.Change{{Label: &store.LabelChange{Set: map[string]string{naming.ReplacedLabel: "spare"}}}, {Delete: true}}
+	removals := []store.Change{{Label: &store.LabelChange{Set: map[string]string{naming.ReplacedByLabel: "spare"}}}, {Delete: true}}
 	for i, removal := range removals {
 		sick, id := r.boxes[i], []string{"till", "menu"}[i]
 		mark := version(id, 2)

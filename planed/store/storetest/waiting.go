@@ -106,7 +106,7 @@ func blockedMachineOnlyChecksIn(t *testing.T, f Fixture) { // R43, R45
 func machineWithOwnIntervalNeverPolls(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 2, wire.Pacing{Canary: 1})
 	b := r.boxes[1]
-	change := store.LabelChange{Set: map[string]string{naming.IntervalLabel: "10m"}}
+	change := store.LabelChange{Set: map[string]string{naming.CheckInIntervalLabel: "10m"}}
 	mustEdit(t, r.s, b.ID, store.Change{Label: &change})
 	r.tell(b)
 	r.submit(0, r.boxes...)

@@ -336,7 +336,7 @@ func TestUnwritableCrontabDoesNotPreventStart(t *testing.T) { // R30
 				if err := os.Remove(filepath.Join(w.Dir, "bin", "crontab")); err != nil {
 					t.Fatal(err)
 				}
-				w.Host.SearchPath = filepath.Join(w.Dir, "bin") + ":" + withoutCrontab(t)
+				w.Host.PathEnvOverride = filepath.Join(w.Dir, "bin") + ":" + withoutCrontab(t)
 			}
 
 			tab := filepath.Join(w.Dir, "state", "crontab")

@@ -263,8 +263,8 @@ type result struct {
 func (w *world) execute(env map[string]string, line string) result {
 	var stdout, stderr output
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr,
-		Getenv: func(name string) string { return env[name] },
-		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
+		Getenv:        func(name string) string { return env[name] },
+		NotifySignals: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
 
 	ctx, cancel := context.WithTimeout(w.network.context(), 4*time.Minute)
 	defer cancel()

@@ -60,30 +60,30 @@ type Finisher interface {
 }
 
 // Parse checks the flags, and returns the machines that the command line selects.
-func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, error) {
+func (o *Options) Parse(c *command.Call, spec fanout.CommandSpec) (*fanout.Selection, error) {
 	if err := o.Check(c); err != nil {
 		return nil, err
 	}
-	return spec.Parse(c)
+	return spec.ParseSelection(c)
 }
 
 // Run makes a change on the selected machines, and prints the results.
 func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
-	sel.CanaryShare = o.canary
+	sel.CanaryFlag = o.canary
 	if o.FallsBackToOrder {
 		r := &orOrderRun{opts: o, call: c, sel: sel, change: change}
-		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
+		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.ResolveMachines(ctx, c, r.findMachine) })
 	}
 
-	find := fanout.FindLinked
+	find := fanout.ResolveMachine
 	switch {
 	case o.Find != nil:
 		find = o.Find
 	case sel.Spec.Destructive:
-		find = fanout.FindLinkedExactly
+		find = fanout.ResolveMachineExactly
 	}
 
-	machines, err := sel.Machines(ctx, c, find)
+	machines, err := sel.ResolveMachines(ctx, c, find)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 
 	planned, isPlanned := change.(PlannedChange)
 	if !isPlanned {
-		return sel.Each(ctx, c, machines, RequireLink(change.OverSSH), nil)
+		return sel.RunEach(ctx, c, machines, RequireLink(change.OverSSH), nil)
 	}
 
 	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
@@ -103,7 +103,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		if err := planned.Confirm(ctx, machines); err != nil {
 			return err
 		}
-		return sel.Each(ctx, c, machines, RequireLink(change.OverSSH), nil)
+		return sel.RunEach(ctx, c, machines, RequireLink(change.OverSSH), nil)
 	}
 
 	if planErr != nil {
@@ -118,14 +118,14 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	}
 
 	sel.Spec.HandlesDryRun = true
-	return sel.Each(ctx, c, machines, RequireLink(preview), nil)
+	return sel.RunEach(ctx, c, machines, RequireLink(preview), nil)
 }
 
 // RequireLink returns work that fails on a machine without a link, and otherwise calls do().
 func RequireLink(do fanout.MachineFunc) fanout.MachineFunc {
 	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		if one.Link == nil {
-			return fanout.Outcome{}, fanout.NoDestinationError(one.Call, one.Machine)
+			return fanout.Outcome{}, fanout.NoSSHDestinationError(one.Call, one.Machine)
 		}
 		return do(ctx, one)
 	}
@@ -133,7 +133,7 @@ func RequireLink(do fanout.MachineFunc) fanout.MachineFunc {
 
 // planFromPlane asks the plane for the agents of the machines, and passes them to the change.
 func planFromPlane(ctx context.Context, c *factory.Call, change PlannedChange, machines []lookup.Machine) error {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}

@@ -29,12 +29,12 @@ type Steps func(ctx context.Context, in *install.Env, link localstate.Link) (*wi
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
-	in := &Installer{orOrder: o.FallsBackToOrder, showsSteps: !o.FallsBackToOrder && !sel.IsList()}
+	in := &Installer{orOrder: o.FallsBackToOrder, showsSteps: !o.FallsBackToOrder && !sel.PrintsList()}
 	if sel.DryRun {
 		return in, nil
 	}
 
-	p, client, err := e.Call.Factory.Connect()
+	p, client, err := e.Call.Factory.ConnectPlane()
 	if err != nil {
 		return nil, err
 	}
@@ -57,13 +57,13 @@ func (in *Installer) Do(ctx context.Context, one *fanout.MachineCall, done strin
 
 	doc, err := change(ctx, &own, *one.Link)
 	hasBegun := doc != nil && len(doc.Steps) > 1
-	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && hasBegun {
+	if f := fault.Of(err); f != nil && in.orOrder && f.ExitStatus == fault.Unreachable && hasBegun {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
 			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.DisplayName()))
 	}
 	if err != nil {
-		return fanout.Outcome{Document: doc}, err
+		return fanout.Outcome{JSONDocument: doc}, err
 	}
 
 	if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
@@ -73,7 +73,7 @@ func (in *Installer) Do(ctx context.Context, one *fanout.MachineCall, done strin
 	}
 
 	outcome := fanout.TextOutcome(one, describeResult(done, doc))
-	outcome.Document = doc
+	outcome.JSONDocument = doc
 	return outcome, nil
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
-	r := orOrderRun{change: needsBatches{}, sel: fanout.Spec{Verb: "restart"}.ListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
+	r := orOrderRun{change: needsBatches{}, sel: fanout.CommandSpec{DryRunVerb: "restart"}.NewListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
 	outcome, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Description != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Description, err, want)

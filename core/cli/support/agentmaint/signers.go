@@ -20,12 +20,12 @@ func ChangeNumberFlag() string { return "--number=" + strconv.FormatInt(time.Now
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
 func AgentTooOld(link localstate.Link, what string) error {
-	return tooold.Agent(link.Name, what).WithHint("fleet update %s", link.Machine)
+	return tooold.Agent(link.MachineName, what).WithHint("fleet update %s", link.MachineID)
 }
 
 // ReportedSigners returns what the machines last told the plane about their signers, by ID.
 func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[string]wire.MachineSigners, error) {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return nil, err
 	}

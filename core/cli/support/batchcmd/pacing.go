@@ -25,8 +25,8 @@ func (o *Pacing) Flags() command.Flags {
 		command.NumberOrPercent(&o.canary, "canary", 0, "wait for `N` machines, or N%, to succeed before starting the rest"),
 		command.NumberOrPercent(&o.parallel, "parallel", 0,
 			"run on at most `N` machines at a time, or on N% (default: all; with --max-failed or phases, one more after each success)").
-			SetOnCommandLine(&o.parallelOnCommandLine),
-		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven),
+			TrackSetOnCommandLine(&o.parallelOnCommandLine),
+		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").TrackSetOutsideConfig(&o.MaxFailedGiven),
 	}
 }
 
@@ -56,7 +56,7 @@ func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
 // ReuseBatchLimits handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
 // numbers. The selector may now match a different number of machines, and the plane refuses a change of pacing.
 func (o *Pacing) ReuseBatchLimits(ctx context.Context, client *Client, request *batch.Request) error {
-	if !o.canary.Percent && !o.parallel.Percent {
+	if !o.canary.IsPercent && !o.parallel.IsPercent {
 		return nil
 	}
 
@@ -66,13 +66,13 @@ func (o *Pacing) ReuseBatchLimits(ctx context.Context, client *Client, request *
 	}
 
 	existing, err := client.Client.Batch(ctx, person, request.Batch)
-	if err != nil && fault.Of(err).Exit != fault.NotFound {
+	if err != nil && fault.Of(err).ExitStatus != fault.NotFound {
 		return err
 	}
-	if o.canary.Percent && existing.Pacing.Canary > 0 {
+	if o.canary.IsPercent && existing.Pacing.Canary > 0 {
 		request.Pacing.Canary = existing.Pacing.Canary
 	}
-	if o.parallel.Percent && existing.Pacing.Parallel > 0 {
+	if o.parallel.IsPercent && existing.Pacing.Parallel > 0 {
 		request.Pacing.Parallel = existing.Pacing.Parallel
 	}
 

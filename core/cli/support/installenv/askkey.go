@@ -28,13 +28,13 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 			what = "jump host "
 		}
 
-		if len(m.ReplacedPins) == 0 {
+		if len(m.PinsToReplace) == 0 {
 			c.Stderr.WithoutJSON().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.HostKeyID, hostkey.Describe(m.Key))
 		} else {
 			warnOfChangedKey(c, m)
 		}
 
-		for _, e := range m.Evidence {
+		for _, e := range m.KnownHostsEvidence {
 			c.Stderr.WithoutJSON().Printf("  %s\n", e)
 		}
 
@@ -48,7 +48,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 			case answer == "yes", pasted >= 0 && hostkey.HasFingerprint(words[pasted], m.Key):
 				return true, nil
 			case pasted >= 0:
-				c.Stderr.WithoutJSON().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.DefaultPublicKeyPath(m.Key))
+				c.Stderr.WithoutJSON().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.DefaultSSHDKeyPath(m.Key))
 			}
 			c.Stderr.WithoutJSON().Printf("Please type yes, no or the fingerprint: ")
 		}
@@ -60,7 +60,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
 	out := c.Stderr.WithoutJSON()
 	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, someone may be intercepting your connection.\n", m.HostKeyID)
-	for _, pin := range m.ReplacedPins {
+	for _, pin := range m.PinsToReplace {
 		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
 	}
 	out.Printf("  new: %s\n", hostkey.Describe(m.Key))

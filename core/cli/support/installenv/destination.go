@@ -44,7 +44,7 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 			return err
 		}
 	}
-	portGiven := c.FirstGiven(command.Flags{cmdflags.PortFlag(&d.SSH.Port)}) != ""
+	portGiven := c.FirstGivenFlag(command.Flags{cmdflags.PortFlag(&d.SSH.Port)}) != ""
 	if portGiven && (d.SSH.Port < 1 || d.SSH.Port > 65535) {
 		return fault.Usagef("-p must be a port from 1 to 65535, not %d", d.SSH.Port)
 	}
@@ -52,17 +52,17 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 }
 
 // Confirmation returns what --fingerprint and --trust confirm.
-func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
+func (d *Destination) Confirmation(c *command.Call) (ssh.HostKeyOptions, error) {
 	fingerprints, err := hostkey.ParseFingerprints(d.Fingerprints)
 	again := func(fingerprint string) string {
-		return c.RerunCommand(command.Without(trustFlag), command.WithAnother("fingerprint", fingerprint))
+		return c.RerunCommand(command.WithoutFlags(trustFlag), command.WithExtraFlagValue("fingerprint", fingerprint))
 	}
-	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, RetryCommand: again}, err
+	return ssh.HostKeyOptions{Fingerprints: fingerprints, TrustSource: d.trust, CommandWithFingerprint: again}, err
 }
 
 // Find interprets a HOST argument, which can be the name of a machine.
 func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
-	return factory.FindHost(ctx, c, word, d.SSH.WithAbsolutePaths())
+	return factory.ResolveHostArgument(ctx, c, word, d.SSH.WithAbsolutePaths())
 }
 
 // ScopeFlag returns --scope.

@@ -85,7 +85,7 @@ func (p *progress) showStatus(format string, args ...any) {
 		return
 	}
 
-	text := printable.Truncate(command.Sprintf(format, args...), maxSpinnerText)
+	text := printable.EscapeAndTruncate(command.Sprintf(format, args...), maxSpinnerText)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -187,19 +187,19 @@ func ShowProgress(c *command.Call, installer *install.Env) *progress {
 
 // eraseBeforeLoginPrompts erases the spinner before a login talks to the user, because it would overwrite the last line.
 func (p *progress) eraseBeforeLoginPrompts(connector *ssh.Connector) {
-	if connector.Output != nil {
-		connector.Output = erasingWriter{p, connector.Output}
+	if connector.ProxyAndBannerOutput != nil {
+		connector.ProxyAndBannerOutput = erasingWriter{p, connector.ProxyAndBannerOutput}
 	}
 
-	if ask := connector.Prompts.Ask; ask != nil {
-		connector.Prompts.Ask = func(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+	if ask := connector.ProxyPrompts.Ask; ask != nil {
+		connector.ProxyPrompts.Ask = func(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
 			p.Done()
 			return ask(ctx, q)
 		}
 	}
 
 	if terminal := connector.Resolver.Terminal; terminal != nil {
-		connector.Resolver.Terminal = func() *sshconfig.Terminal {
+		connector.Resolver.Terminal = func() *sshconfig.MatchExecTerminal {
 			p.Done()
 			return terminal()
 		}

@@ -17,7 +17,7 @@ func (e *Env) transport(ctx context.Context, name string, th sdk.TransportHost) 
 	if name == direct.Describe("").Name {
 		return directTransport{th}, nil
 	}
-	t, err := e.plugins.Transport(ctx, name, th)
+	t, err := e.plugins.AcquireTransport(ctx, name, th)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}
@@ -29,11 +29,11 @@ type checkedTransport struct{ *plugin.Transport }
 
 func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
 	d := c.Description()
-	if err := plugin.CheckOptions(d, t.Options); err != nil {
+	if err := plugin.CheckTransportOptions(d, t.Options); err != nil {
 		return nil, false, err
 	}
 	if !(sshconfig.Transport{Name: d.Name}).IsBuiltIn() { // fleet's own transports check the way themselves
-		if err := plugin.CheckConnectMethods(d, t); err != nil {
+		if err := plugin.CheckTargetSupported(d, t); err != nil {
 			return nil, false, err
 		}
 	}
@@ -44,7 +44,7 @@ func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn
 type directTransport struct{ host sdk.TransportHost }
 
 func (d directTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
-	if err := plugin.CheckOptions(direct.Describe(""), t.Options); err != nil {
+	if err := plugin.CheckTransportOptions(direct.Describe(""), t.Options); err != nil {
 		return nil, false, err
 	}
 	conn, err = direct.Transport{}.Dial(ctx, d.host, t)

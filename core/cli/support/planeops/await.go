@@ -46,7 +46,7 @@ func PollUntil(
 			return m, ctx.Err()
 		case timeoutCtx.Err() != nil:
 			return m, notReachedError(m, want, limit)
-		case fault.Of(err).Exit != fault.Unreachable:
+		case fault.Of(err).ExitStatus != fault.Unreachable:
 			return m, err
 		}
 	}
@@ -56,7 +56,7 @@ func PollUntil(
 
 // notReachedError returns the error for a machine that did not reach the wanted state in time.
 func notReachedError(m wire.Machine, want string, limit time.Duration) error {
-	name := phrase.MachineName(m.Name, m.ID)
+	name := phrase.MachineNameOrID(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",
 			limit, name, want, phrase.Sanitize(phrase.DescribeLifecycle(m.Lifecycle))).
@@ -64,7 +64,7 @@ func notReachedError(m wire.Machine, want string, limit time.Duration) error {
 	}
 
 	f := fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: %s",
-		limit, name, want, phrase.Sanitize(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
+		limit, name, want, phrase.Sanitize(cmp.Or(phrase.WhyNotAcceptingWork(m), "it is present and accepting work")))
 	var remedies []string
 	for _, b := range m.Readiness.Blockers {
 		if want != wire.Ready || !b.Blocks() {

@@ -24,7 +24,7 @@ func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machine
 
 	cache := &machineCache{
 		client:        client,
-		selector:      selection.Selector(),
+		selector:      selection.LabelSelector(),
 		refreshDelays: backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay},
 	}
 

@@ -15,7 +15,7 @@ import (
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.FindFunc {
 	return func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-		m, err := fanout.FindUndisputed(ctx, c, client, word)
+		m, err := fanout.FindUndisputedMachine(ctx, c, client, word)
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
 }
@@ -24,7 +24,7 @@ func FindAtPlane(client *planeclient.Client) fanout.FindFunc {
 // never logged in. Other errors are returned unchanged.
 func ExplainUnknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
 	f := fault.Of(err)
-	if f.Exit != fault.NotFound {
+	if f.ExitStatus != fault.NotFound {
 		return err
 	}
 
@@ -33,7 +33,7 @@ func ExplainUnknownPerson(ctx context.Context, p *planeclient.Client, name strin
 		return err
 	}
 	if slices.ContainsFunc(all.Invitations, func(i wire.Invitation) bool { return i.Name == name }) {
-		return fault.New(f.Exit, f.Code, "%s is invited but has not logged in yet", name)
+		return fault.New(f.ExitStatus, f.Code, "%s is invited but has not logged in yet", name)
 	}
 
 	return f.WithHint("fleet person ls lists the users")

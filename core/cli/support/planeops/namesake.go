@@ -36,7 +36,7 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []localsta
 			continue
 		}
 		n := Namesake{Machine: m}
-		if i := slices.IndexFunc(links, func(l localstate.Link) bool { return l.Machine == m.ID }); i >= 0 {
+		if i := slices.IndexFunc(links, func(l localstate.Link) bool { return l.MachineID == m.ID }); i >= 0 {
 			n.Link = &links[i]
 		}
 		all = append(all, n)

@@ -31,7 +31,7 @@ func RenameDevice(
 	}
 
 	if err := relabelReplaced(ctx, plane, client, m.Name, name); err != nil {
-		const label = naming.ReplacedLabel + "="
+		const label = naming.ReplacedByLabel + "="
 		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", m.Name, fault.Of(err).Msg,
 			command.Quote("fleet", "label", "-l", label+m.Name, label+name))
 	}
@@ -54,7 +54,7 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 	if err := p.Changes().QueueName(id, name); err != nil {
 		return m, err
 	}
-	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
+	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.MachineName = name }); err != nil {
 		return m, err
 	}
 
@@ -73,14 +73,14 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 		return nil
 	}
 
-	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedLabel + "=" + former})
+	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedByLabel + "=" + former})
 	if err != nil {
 		return err
 	}
 
-	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: name}}
 	for _, old := range list.Machines {
-		if old.Labels[naming.ReplacedLabel] != former {
+		if old.Labels[naming.ReplacedByLabel] != former {
 			continue
 		}
 
@@ -92,7 +92,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 		if _, err := client.Label(ctx, old.ID, req); err != nil {
 			return err
 		}
-		if signed.Labels[naming.ReplacedLabel] != former { // the plane must not get this label signed for other machines (R48)
+		if signed.Labels[naming.ReplacedByLabel] != former { // the plane must not get this label signed for other machines (R48)
 			continue
 		}
 		if err := plane.Changes().QueueLabels(old.ID, req); err != nil {
@@ -119,7 +119,7 @@ func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former locals
 		if deletedName != former.Name {
 			continue
 		}
-		if err := plane.Changes().QueueLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
+		if err := plane.Changes().QueueLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: name}}); err != nil {
 			return err
 		}
 	}

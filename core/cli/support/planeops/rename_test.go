@@ -12,13 +12,13 @@ import (
 func TestRenameSignsOnlyReplacementThatTeamKnows(t *testing.T) { // R48
 	id := wire.NewMachineID()
 	replacedBy := func(name string) wire.Machine {
-		return wire.Machine{ID: id, Labels: map[string]string{naming.ReplacedLabel: name}}
+		return wire.Machine{ID: id, Labels: map[string]string{naming.ReplacedByLabel: name}}
 	}
 	client := statetest.ClientWithMachine(t, replacedBy("web"))
 	for signed, want := range map[string]bool{"web": true, "db": false} {
 		p := statetest.InTeam(t, replacedBy(signed))
 		err := relabelReplaced(t.Context(), p, client, "web", "shop")
-		got := p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, Name: naming.ReplacedLabel})
+		got := p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, Name: naming.ReplacedByLabel})
 		if err != nil || got != want {
 			t.Errorf("signed %s: got queued %t, error %v", signed, got, err)
 		}

@@ -24,7 +24,7 @@ func RequireRequestSupport(ctx context.Context, p *planeclient.Client, id, kind 
 	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
 		return err
 	}
-	name := phrase.MachineName(m.Name, m.ID)
+	name := phrase.MachineNameOrID(m.Name, m.ID)
 	return fault.New(fault.Refused, tooold.CodeAgent,
 		"the agent of %s (version %s) or the plane is too old for this request", name, phrase.Sanitize(m.Agent.Version)).
 		WithHint("fleet update %s", command.Quote(name))
@@ -55,8 +55,8 @@ func AwaitAnswer(
 		o.Notef("waiting: %s", DescribeAnswerTime(m))
 	}
 	m, err := PollUntil(ctx, m, answered, "done", limit, fetch)
-	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
-		return fault.New(f.Exit, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeAnswerTime(m))
+	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotYet {
+		return fault.New(f.ExitStatus, f.Code, "%[2]s did not respond within %[1]v: %[3]s", limit, o.DisplayName(), DescribeAnswerTime(m))
 	}
 	return err
 }

@@ -37,7 +37,7 @@ func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() erro
 	}
 
 	err := c.Factory.RenewLogin()
-	m.mayLogIn.Store(reach.IsUnreachable(err))
+	m.mayLogIn.Store(reach.IsAgentUnreachable(err))
 	if err != nil {
 		return err
 	}

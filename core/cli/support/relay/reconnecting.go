@@ -48,7 +48,7 @@ func newReconnectingTarget(m *opener, first *target) *reconnectingTarget {
 // Relayed marks the target for reach.IsRelayed.
 func (l *reconnectingTarget) Relayed() {}
 
-// AnnouncedWait is called by reach.AnnouncedWait.
+// AnnouncedWait is called by reach.AnnouncedRelayWait.
 func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.hasAnnouncedWait.Load() }
 
 // ConnState is called by agentclient.ConnStateOf.
@@ -80,8 +80,8 @@ func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secre
 	return token, err
 }
 
-// Control implements reach.Target.
-func (l *reconnectingTarget) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
+// StartOrStopAgent implements reach.Target.
+func (l *reconnectingTarget) StartOrStopAgent(_ context.Context, verb string) (*wire.AgentStatus, error) {
 	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a relayed connection", verb)
 }
 
@@ -157,7 +157,7 @@ func (t *target) renewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
-	case !isRelayEnded(err) && (f.Exit == fault.Refused || f.Exit == fault.NeedPerson || f.Exit == fault.NotFound || f.Exit == fault.Usage):
+	case !isRelayEnded(err) && (f.ExitStatus == fault.Refused || f.ExitStatus == fault.NeedPerson || f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage):
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return err

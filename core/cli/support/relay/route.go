@@ -27,7 +27,7 @@ type routeInputs struct {
 	hasDepot bool
 
 	inSelection      bool // the machine is part of a selection
-	isSmallSelection bool // the selection is small, and its command sets fanout.Spec.RelaysSmallSelection
+	isSmallSelection bool // the selection is small, and its command sets fanout.CommandSpec.RelaysSmallSelection
 
 	scripted    bool // a job, a token, a limited key, --strict or --no-input
 	hasTerminal bool // the process has a controlling terminal
@@ -80,11 +80,11 @@ func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bo
 		return s
 	}
 
-	s.hasTerminal = c.HasTerminal()
+	s.hasTerminal = c.HasControllingTerminal()
 	if s.interactive || s.hasTerminal {
-		chosen, err := c.Factory.RelayDepot()
+		chosen, err := c.Factory.RelayDepotLocation()
 		s.hasDepot = err != nil || chosen != nil // the relay reports the error
-		s.scripted = c.Strict || c.NoInput() || !c.Factory.ActsAsUser()
+		s.scripted = c.Strict || c.PromptsDisabled() || !c.Factory.ActsAsUser()
 	}
 
 	return s

@@ -24,12 +24,12 @@ const (
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
 func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
-	m.dialsLater = selection.IsList() || selection.DryRun
-	machines, err := selection.Machines(ctx, c, m.findWithLogin)
+	m.dialsLater = selection.PrintsList() || selection.DryRun
+	machines, err := selection.ResolveMachines(ctx, c, m.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
 	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
 		if err = c.Factory.RenewLogin(); err == nil {
-			machines, err = selection.Machines(ctx, c, m.findWithLogin)
+			machines, err = selection.ResolveMachines(ctx, c, m.findWithLogin)
 		}
 	}
 	if err != nil || cmdflags.RelayOptionsOf(c.Call).ViaDepot {
@@ -45,11 +45,11 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 		}
 	}
 
-	if len(unlinked) == 0 || chooseRoute(m.routeInputsFor(c, *unlinked[0], selection.IsList())) != overRelay {
+	if len(unlinked) == 0 || chooseRoute(m.routeInputsFor(c, *unlinked[0], selection.PrintsList())) != overRelay {
 		return machines, nil
 	}
 
-	if !selection.IsList() {
+	if !selection.PrintsList() {
 		unlinked[0].Relayed = true
 		return machines, nil
 	}
@@ -101,7 +101,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 		return errMachineAbsent(machine, presence)
 	case isStored: // it works without the plane
 		return nil
-	case needsLogin(planeErr), reach.IsUnreachable(planeErr):
+	case needsLogin(planeErr), reach.IsAgentUnreachable(planeErr):
 		return errWithoutPlane(machine, planeErr)
 	}
 	return nil // a token may be unable to read machines; the order then shows whether the machine is absent
@@ -178,16 +178,16 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 	case refuse:
 		markUnreachable(c, awaited)
 	case askUser:
-		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.NamesWithCount(labels))
+		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
 		c.Notef("for many machines, an order is cheaper: %s", fanout.RunCommandHint(c.Call, labels))
-		err := c.RequireConsent(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
+		err := c.ConfirmIfInteractive(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
 		if fault.CodeOf(err) == "not_confirmed" {
 			return fault.Of(err).WithHint("add --reachable to skip these machines, or --or-depot to connect without this question")
 		}
 		return err
 	case proceed:
 		if c.Interactive() {
-			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.NamesWithCount(labels))
+			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
 		}
 	}
 
@@ -198,6 +198,6 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 func markUnreachable(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
 		machine.Relayed = false
-		machine.SkipErr = suggestRelay(c, fanout.NoDestinationError(c, *machine))
+		machine.SkipErr = suggestRelay(c, fanout.NoSSHDestinationError(c, *machine))
 	}
 }

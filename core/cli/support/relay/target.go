@@ -198,7 +198,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 			return why
 		}
 
-		if !needsLogin(planeErr) && !reach.IsUnreachable(planeErr) {
+		if !needsLogin(planeErr) && !reach.IsAgentUnreachable(planeErr) {
 			answered = true
 			planeErr = nil
 		}
@@ -242,7 +242,7 @@ func (t *target) fetchOrder(ctx context.Context, timeout time.Duration) (wire.Or
 
 func errWithoutPlane(machine lookup.Machine, cause error) error {
 	f := fault.Of(cause)
-	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.DisplayName()).WithHint("%s", f.Hint)
+	return fault.New(f.ExitStatus, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.DisplayName()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.

@@ -36,7 +36,7 @@ const confirmQuestion = "Continue (yes/no)? "
 // Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
 func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
 	noteAll(c, "fleet: warning:", doubts)
-	return c.RequireConsent(ctx, yes, confirmQuestion)
+	return c.ConfirmIfInteractive(ctx, yes, confirmQuestion)
 }
 
 // YesFlag returns --yes, for a command that asks about a doubtful plan.
@@ -65,7 +65,7 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 	}
 
 	for _, change := range changes {
-		text := strings.Join(nameset.Fold(change.Machines), ",")
+		text := strings.Join(nameset.FoldIntoRanges(change.Machines), ",")
 		if n := len(change.Machines); n > 1 {
 			text += fmt.Sprintf(" (%d)", n)
 		}
@@ -93,14 +93,14 @@ func DryRunError(plan *release.Plan) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	return fault.New(fault.Partial, "partial", "%s would get no order", phrase.Count(len(failed), "machine", "machines")).
+	return fault.New(fault.Partial, "partial", "%s would get no order", phrase.CountWithNoun(len(failed), "machine", "machines")).
 		WithSteps(fault.Of(failed[0].Err).Steps()...)
 }
 
 // Apply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
 func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
 	if len(plan.ConfirmWarnings) > 0 {
-		if err := c.RequireConsent(ctx, yes, confirmQuestion); err != nil {
+		if err := c.ConfirmIfInteractive(ctx, yes, confirmQuestion); err != nil {
 			return release.SentBatch{}, err
 		}
 	}

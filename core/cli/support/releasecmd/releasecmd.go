@@ -22,7 +22,7 @@ import (
 
 // FollowOptions says how a command reports on a batch.
 type FollowOptions struct {
-	Quiet       bool // see fanout.Report.SetQuiet
+	Quiet       bool // see fanout.Reporter.SetQuiet
 	Many, Group bool // see follow.NewReport
 	Detach      bool
 }

@@ -16,9 +16,9 @@ import (
 
 // Read returns the script in a file, or in standard input for "-".
 func Read(c *command.Call, name string) ([]byte, error) {
-	source := c.Input()
+	source := c.InterruptibleStdin()
 	if name != "-" {
-		f, err := textfile.Open(c.ResolvePath(name))
+		f, err := textfile.OpenInterruptible(c.ResolvePath(name))
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the script: %w", err)
 		}

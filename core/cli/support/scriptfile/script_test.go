@@ -34,7 +34,7 @@ func TestScriptWithArchiveKeepsEveryByte(t *testing.T) {
 func TestFileWithoutScriptIsRefused(t *testing.T) {
 	for _, saved := range []string{"", "\r\n", "\ufeff", "\xff\xfe", "\x7fELF\x02\x01\x01\x00\x00\n", "\xff\xfea\x00b"} {
 		script, err := decodeScript("a.sh", []byte(saved))
-		if err == nil || fault.Of(err).Exit != fault.Usage {
+		if err == nil || fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%q: decodeScript: got script %q, error %v; want an error with exit fault.Usage", saved, script, err)
 		}
 	}

@@ -19,11 +19,11 @@ var interpreters = []string{"sh", "bash", "dash", "zsh", "python", "python3", "p
 // SuggestScriptFlag prints a hint to use --script if a command failed and names a script on this workstation. It returns err.
 func SuggestScriptFlag(c *command.Call, err error) error {
 	sendsFiles := slices.ContainsFunc(c.TypedFlags(), func(f command.TypedFlag) bool { return f.Name == "script" || f.Name == "file" })
-	if c.Strict || sendsFiles || len(c.Rest) == 0 || !mayBeMissingScript(err) {
+	if c.Strict || sendsFiles || len(c.RemoteCommand) == 0 || !mayBeMissingScript(err) {
 		return err
 	}
 
-	words := c.Rest
+	words := c.RemoteCommand
 	if len(words) > 1 && slices.Contains(interpreters, filepath.Base(words[0])) {
 		words = words[1:]
 	}
@@ -31,7 +31,7 @@ func SuggestScriptFlag(c *command.Call, err error) error {
 		return err
 	}
 
-	again := c.RerunCommand(command.WithValue("script", words[0]), command.WithRest("with only the script's arguments after --", words[1:]...))
+	again := c.RerunCommand(command.WithFlagValue("script", words[0]), command.WithRemoteCommand("with only the script's arguments after --", words[1:]...))
 	c.Notef("hint: %s is on this workstation, and fleet did not copy it; to send it and run it:\n      %s", words[0], again)
 	return err
 }
@@ -39,10 +39,10 @@ func SuggestScriptFlag(c *command.Call, err error) error {
 // mayBeMissingScript reports whether a missing script can explain the result of a command.
 func mayBeMissingScript(err error) bool {
 	const exitCannotOpen, exitNotFound = 2, 127 // exit codes of dash and python, and of bash and fleet
-	if exit, ok := errors.AsType[*command.Exit](err); ok {
+	if exit, ok := errors.AsType[*command.SilentExit](err); ok {
 		return exit.Status == exitCannotOpen || exit.Status == exitNotFound || exit.Status == fault.Partial
 	}
-	return err != nil && fault.Of(err).Exit == fault.Partial
+	return err != nil && fault.Of(err).ExitStatus == fault.Partial
 }
 
 // isLocalScript reports whether a word is the path of a user's own script. It ignores paths such as /usr/bin/ldd, which

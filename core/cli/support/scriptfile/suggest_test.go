@@ -20,18 +20,18 @@ func TestSuggestScriptFlag(t *testing.T) {
 		}
 	}
 
-	exitNotFound := &command.Exit{Status: 127}
+	exitNotFound := &command.SilentExit{Status: 127}
 	for _, x := range []struct {
 		line   string
 		result error
 		hint   string // "" for none
 	}{
 		{"-- ./a.sh", exitNotFound, "t exec pi --script ./a.sh\n"},
-		{"-- sh a.sh v1", &command.Exit{Status: 2}, "t exec pi --script a.sh -- v1\n"},
-		{"-- /usr/bin/python3 b.py", &command.Exit{Status: fault.Partial}, "t exec pi --script b.py\n"},
+		{"-- sh a.sh v1", &command.SilentExit{Status: 2}, "t exec pi --script a.sh -- v1\n"},
+		{"-- /usr/bin/python3 b.py", &command.SilentExit{Status: fault.Partial}, "t exec pi --script b.py\n"},
 		{"-- " + home + "/a.sh", exitNotFound, "/a.sh\n"},
 		{"-- ./a.sh", nil, ""},
-		{"-- ./a.sh", &command.Exit{Status: 1}, ""},
+		{"-- ./a.sh", &command.SilentExit{Status: 1}, ""},
 		{"-- ./a.sh", fault.Usagef("bad flag"), ""},
 		{"-- ./missing.sh", exitNotFound, ""},
 		{"-- python3 plain.py", exitNotFound, ""}, // --script would run it with sh
@@ -40,7 +40,7 @@ func TestSuggestScriptFlag(t *testing.T) {
 		{"--script b.py -- a.sh", exitNotFound, ""},
 	} {
 		app := &command.App{Name: "t", Commands: []*command.Command{{
-			Name: "exec", MaxArgs: 1, Rest: command.RestRequired, Flags: command.Flags{command.String(new(string), "script", "", "")},
+			Name: "exec", MaxArgs: 1, RestMode: command.RestRequired, Flags: command.Flags{command.String(new(string), "script", "", "")},
 			Run: func(_ context.Context, c *command.Call) error { return SuggestScriptFlag(c, x.result) },
 		}}}
 		var out bytes.Buffer

@@ -22,7 +22,7 @@ func OfferToSignLabels(ctx context.Context, c *command.Call, p *localstate.Plane
 		return nil
 	}
 
-	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
+	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.CompareNatural(a.Name, b.Name) })
 	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
 		c.Notef("  %s  %s", d.Name, phrase.FormatPairs(d.UnsignedLabels()))

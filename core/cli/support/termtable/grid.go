@@ -247,7 +247,7 @@ func (t *Grid) Write(s Screen) error {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
 		want := 0
 		for i, c := range cells {
-			text := printable.Truncate(c.Text, widths[i])
+			text := printable.EscapeAndTruncate(c.Text, widths[i])
 			if text != "" {
 				if i > 0 {
 					want = max(want, at+columnGap)
@@ -256,7 +256,7 @@ func (t *Grid) Write(s Screen) error {
 				b.WriteString(s.paint(text, c.Shade))
 				at = want + utf8.RuneCountInString(text)
 			}
-			want += min(widths[i], command.MaxColumn) + columnGap
+			want += min(widths[i], command.MaxColumnWidth) + columnGap
 		}
 
 		b.WriteByte('\n')

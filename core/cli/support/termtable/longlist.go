@@ -80,7 +80,7 @@ func (l *LongList[T]) encode(row any) error {
 		return err
 	}
 
-	scoped := l.call.Stdout.ScopedJSON(l.pendingJSON.Bytes()[start:])
+	scoped := l.call.Stdout.AddScopeFlagsToJSON(l.pendingJSON.Bytes()[start:])
 	if len(scoped) != l.pendingJSON.Len()-start {
 		l.pendingJSON.Truncate(start)
 		l.pendingJSON.Write(scoped)

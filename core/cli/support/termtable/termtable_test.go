@@ -56,7 +56,7 @@ func FuzzCleanAndFit(f *testing.F) {
 			return
 		}
 
-		got := printable.Truncate(s, n)
+		got := printable.EscapeAndTruncate(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
 			t.Errorf("Fit: got %q, want valid UTF-8 within the width", got)
 		}

@@ -27,7 +27,7 @@ func Watch[T any](ctx context.Context, c *command.Call, fetch func(context.Conte
 			if err := draw(list); err != nil {
 				return err
 			}
-		case f.Exit != fault.Unreachable:
+		case f.ExitStatus != fault.Unreachable:
 			return err
 		case !lost:
 			lost = true

@@ -24,10 +24,10 @@ type Options struct {
 func (o *Options) Flags() command.Flags {
 	return command.Flags{
 		command.String(&o.url, "proxy", "",
-			"`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").SetAnywhere(&o.urlSet),
-		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").SetAnywhere(&o.fileSet),
+			"`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").TrackSet(&o.urlSet),
+		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").TrackSet(&o.fileSet),
 		command.String(&o.noProxy, "no-proxy", "",
-			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.noProxySet),
+			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").TrackSet(&o.noProxySet),
 	}.InHelpSection("the proxy")
 }
 
@@ -78,9 +78,9 @@ func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err
 
 func readFile(c *command.Call, name string) (string, error) {
 	if name == "-" {
-		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Input()), proxy.MaxText+1))
+		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.InterruptibleStdin()), proxy.MaxText+1))
 		return string(b), err
 	}
-	b, err := textfile.ReadFile(c.ResolvePath(name), proxy.MaxText)
+	b, err := textfile.ReadDecoded(c.ResolvePath(name), proxy.MaxText)
 	return string(b), err
 }

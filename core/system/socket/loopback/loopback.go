@@ -33,8 +33,8 @@ const (
 	HeaderTimeout = 10 * time.Second
 	// IdleTimeout is how long a connection stays open between two requests.
 	IdleTimeout = 2 * time.Minute
-	// MaxHeader limits the header of a request, in bytes.
-	MaxHeader = 16 << 10
+	// MaxHeaderBytes limits the header of a request, in bytes.
+	MaxHeaderBytes = 16 << 10
 	// maxUnauthenticated limits the number of unauthenticated connections. Each can use up to half a megabyte of
 	// memory by sending many short header lines, which net/http stores in a map.
 	maxUnauthenticated = 256
@@ -44,18 +44,18 @@ const (
 const RefusalResponse = "HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 34\r\nContent-Type: application/json\r\n\r\n" +
 	`{"error":{"code":"unauthorized"}}` + "\n"
 
-// Stream is a connection that supports half-close.
-type Stream interface {
+// HalfCloseConn is a connection that supports half-close.
+type HalfCloseConn interface {
 	net.Conn
 	CloseWrite() error
 }
 
-// Conn is a client's connection to the server. Until Admit accepts one of its requests, Write replaces the
+// Conn is a client's connection to the server. Until AdmitIfLocal accepts one of its requests, Write replaces the
 // server's response with the fixed RefusalResponse text.
 type Conn struct {
-	Stream
-	admitted        atomic.Bool // the client has sent a valid token
-	unauthenticated *UnauthenticatedConns
+	HalfCloseConn
+	admitted atomic.Bool // the client has sent a valid token
+	tracker  *UnauthenticatedConns
 
 	mu          sync.Mutex
 	refusalSent bool // the RefusalResponse was sent
@@ -63,8 +63,8 @@ type Conn struct {
 
 // Close ends the connection.
 func (c *Conn) Close() error {
-	defer c.unauthenticated.untrack(c) // deferred, because c must count toward maxUnauthenticated until it is closed
-	return c.Stream.Close()
+	defer c.tracker.untrack(c) // deferred, because c must count toward maxUnauthenticated until it is closed
+	return c.HalfCloseConn.Close()
 }
 
 // UnauthenticatedConns tracks the connections that have not sent a valid token yet. Each port has its own set. The zero
@@ -77,8 +77,8 @@ type UnauthenticatedConns struct {
 
 // Track wraps c in a Conn and tracks it until it is admitted or closed. If too many connections are
 // being tracked, Track closes the oldest.
-func (u *UnauthenticatedConns) Track(c Stream) *Conn {
-	g := &Conn{Stream: c, unauthenticated: u}
+func (u *UnauthenticatedConns) Track(c HalfCloseConn) *Conn {
+	g := &Conn{HalfCloseConn: c, tracker: u}
 	u.mu.Lock()
 	if u.elementByConn == nil {
 		u.elementByConn = map[*Conn]*list.Element{}
@@ -88,14 +88,14 @@ func (u *UnauthenticatedConns) Track(c Stream) *Conn {
 	u.mu.Unlock()
 
 	if full {
-		u.MakeRoom()
+		u.CloseOldest()
 	}
 
 	return g
 }
 
-// MakeRoom closes the oldest connection without a valid token. It returns false if there is none.
-func (u *UnauthenticatedConns) MakeRoom() bool {
+// CloseOldest closes the oldest connection without a valid token. It returns false if there is none.
+func (u *UnauthenticatedConns) CloseOldest() bool {
 	u.mu.Lock()
 	first := u.conns.Front()
 	u.mu.Unlock()
@@ -117,7 +117,7 @@ func (u *UnauthenticatedConns) untrack(c *Conn) {
 
 func (c *Conn) Write(p []byte) (int, error) {
 	if c.admitted.Load() {
-		return c.Stream.Write(p)
+		return c.HalfCloseConn.Write(p)
 	}
 
 	c.mu.Lock()
@@ -125,7 +125,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 
 	if !c.refusalSent {
 		c.refusalSent = true
-		if _, err := io.WriteString(c.Stream, RefusalResponse); err != nil {
+		if _, err := io.WriteString(c.HalfCloseConn, RefusalResponse); err != nil {
 			return 0, err
 		}
 		c.CloseWrite()
@@ -141,15 +141,15 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if over {
 		return 0, io.EOF
 	}
-	return c.Stream.Read(p)
+	return c.HalfCloseConn.Read(p)
 }
 
 type connContextKey struct{}
 
-// Configure sets srv's timeouts and header limit. It also makes each request's Conn available to Admit,
+// ConfigureServer sets srv's timeouts and header limit. It also makes each request's Conn available to AdmitIfLocal,
 // through the request context.
-func Configure(srv *http.Server) {
-	srv.ReadHeaderTimeout, srv.IdleTimeout, srv.MaxHeaderBytes = HeaderTimeout, IdleTimeout, MaxHeader
+func ConfigureServer(srv *http.Server) {
+	srv.ReadHeaderTimeout, srv.IdleTimeout, srv.MaxHeaderBytes = HeaderTimeout, IdleTimeout, MaxHeaderBytes
 	srv.DisableGeneralOptionsHandler = true
 	srv.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		if c, ok := c.(*Conn); ok {
@@ -159,25 +159,25 @@ func Configure(srv *http.Server) {
 	}
 }
 
-// Admit is called by the server for each request with a valid token. It accepts the request unless the request
+// AdmitIfLocal is called by the server for each request with a valid token. It accepts the request unless the request
 // comes from a browser or has a non-loopback Host header. After the first accepted request, the client gets
 // the responses of the server instead of the RefusalResponse. If the connection is not a Conn, such as a UNIX socket,
 // Admit accepts every request.
-func Admit(r *http.Request) bool {
+func AdmitIfLocal(r *http.Request) bool {
 	c, ok := r.Context().Value(connContextKey{}).(*Conn)
 	if !ok {
 		return true
 	}
-	if !isLocalRequest(r) {
+	if !isLocalNonBrowser(r) {
 		return false
 	}
 	c.admitted.Store(true)
-	c.unauthenticated.untrack(c)
+	c.tracker.untrack(c)
 	return true
 }
 
-// isLocalRequest reports whether r is a non-browser request whose Host header is localhost or a loopback address.
-func isLocalRequest(r *http.Request) bool {
+// isLocalNonBrowser reports whether r is a non-browser request whose Host header is localhost or a loopback address.
+func isLocalNonBrowser(r *http.Request) bool {
 	for name := range r.Header {
 		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-Fetch-") {
 			return false

@@ -35,7 +35,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 		"neither a duration":    window("tonight", ""),
 	} {
 		f := fault.Of(o.Apply(new(Work), noon))
-		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
+		if f == nil || f.ExitStatus != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
 			t.Errorf("%+v: Apply: got %v, want a fault with exit fault.Usage and f.Msg + f.Hint containing %q", o, f, want)
 		}
 	}

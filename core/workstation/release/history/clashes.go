@@ -146,7 +146,7 @@ func (r *Release) selectsDespiteClash(m *Machine, v *Revision, c NameClash) bool
 		deleted := Machine{Report: wire.ReleaseMachine{HasReleases: r.Reinstalled[m.ID]}}
 		has = deleted.Installed(r.Name).Number
 		for _, old := range r.Machines {
-			if old.Labels[naming.ReplacedLabel] == m.Name {
+			if old.Labels[naming.ReplacedByLabel] == m.Name {
 				has = max(has, old.Installed(r.Name).Number)
 			}
 		}

@@ -58,7 +58,7 @@ func (r *Release) isDeviceReused(m *Machine, former wire.ReleaseMark) bool {
 func (r *Release) successorName(id string) (name string, found bool) {
 	for _, m := range r.Machines {
 		if m.ID == id {
-			return cmp.Or(m.Labels[naming.ReplacedLabel], m.Name), true
+			return cmp.Or(m.Labels[naming.ReplacedByLabel], m.Name), true
 		}
 	}
 	name, found = r.SuccessorNameByID[id]

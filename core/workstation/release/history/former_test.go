@@ -13,7 +13,7 @@ func TestFormerVersionCountsOnlyUnderSameName(t *testing.T) { // R53
 		Name:              "till",
 		Revisions:         []*Revision{{}},
 		SuccessorNameByID: map[string]string{"m_deleted": "a-1"},
-		Machines:          []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedLabel: "a-2"}}},
+		Machines:          []*Machine{{ID: "m_replaced", Name: "old-a-2", Labels: map[string]string{naming.ReplacedByLabel: "a-2"}}},
 	}
 	r.Revisions[0].Number = latest
 

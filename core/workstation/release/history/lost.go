@@ -189,7 +189,7 @@ func (r *Release) CheckNoLaterGap(v *Revision) error {
 
 // describeGap names a lost revision in a sentence.
 func (r *Release) describeGap(g Gap) string {
-	signed := printable.Time(time.UnixMilli(g.Number))
+	signed := printable.LocalTime(time.UnixMilli(g.Number))
 	if g.version == "" {
 		return fmt.Sprintf("a change to %s from %s", r.Name, signed)
 	}
@@ -214,7 +214,7 @@ func (r *Release) GapError(g Gap) *fault.Error {
 	if r.hasUnknownSigner(g.Number) {
 		return fault.New(fault.Refused, CodeMissing,
 			"cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
-			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
+			WithSteps(remedy.Fix(phrase.GitPullHint)).AddSteps(steps...)
 	}
 
 	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.describeGap(g), g.MentionedBy).
@@ -239,7 +239,7 @@ func (r *Release) WithAskMemberHint(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNames(members)+")"))
+	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().PerformedBy("a member with full access ("+phrase.JoinNamesTruncated(members)+")"))
 }
 
 // HighestSeenNumber returns the revision number that this workstation should store as the latest that it has seen.

@@ -57,7 +57,7 @@ func (r *Release) HasMachineForEntry(name string) bool {
 // IsRetired reports whether releases should ignore a machine, because it was replaced, or its admission expired before
 // it joined.
 func (m *Machine) IsRetired() bool {
-	_, replaced := m.Labels[naming.ReplacedLabel]
+	_, replaced := m.Labels[naming.ReplacedByLabel]
 	return replaced || m.IsAdmissionExpired()
 }
 
@@ -69,7 +69,7 @@ func IsOrderOf(o wire.OrderRecord, release string) bool {
 // hasSelfChosenName reports whether the machine chose its own name, and no user has confirmed it yet. Such a name cannot be
 // trusted.
 func (m *Machine) hasSelfChosenName() bool {
-	return m.Labels[naming.UnconfirmedLabel] == naming.SelfChosenName
+	return m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue
 }
 
 // IsAdmissionExpired reports whether the machine's admission has expired unused.

@@ -12,7 +12,7 @@ import (
 func TestSelfAssignedNameSelectsNoRelease(t *testing.T) { // R48
 	for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 		r := historytest.NewRelease("v1 good")
-		m := &history.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{label: naming.SelfChosenName}}
+		m := &history.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{label: naming.UnconfirmedNameValue}}
 		r.Machines = append(r.Machines, m)
 		body := *r.Latest().Content
 		body.Machines = history.Selection{Names: []string{"web"}}

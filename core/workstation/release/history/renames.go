@@ -72,7 +72,7 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 // selectionName returns the name that a selection must contain to select this machine or, if it was replaced, its
 // replacement. It returns the ID if the machine's name is unconfirmed.
 func (m *Machine) selectionName() string {
-	if successor, replaced := m.Labels[naming.ReplacedLabel]; replaced {
+	if successor, replaced := m.Labels[naming.ReplacedByLabel]; replaced {
 		return successor
 	}
 	if m.hasSelfChosenName() {

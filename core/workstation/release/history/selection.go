@@ -104,7 +104,7 @@ func isSubset(some, all []string) bool {
 // machines that join later.
 func (s Selection) HasOnlyExactNames() bool {
 	return !slices.ContainsFunc(s.Alternatives(), func(part Selection) bool {
-		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.IsPattern)
+		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.HasWildcard)
 	})
 }
 
@@ -203,7 +203,7 @@ func (s Selection) SelectStrict(machines []*Machine) ([]*Machine, error) {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine in the team matches %s", s).
 			WithSteps(
 				remedy.Fix("releases select machines by their labels in the team's directory; set them with fleet label"),
-				remedy.Fix(phrase.PullHint),
+				remedy.Fix(phrase.GitPullHint),
 			)
 	}
 
@@ -218,11 +218,11 @@ func (s Selection) checkNames(machines []*Machine) error {
 	}
 
 	for _, word := range slices.Concat(s.Names, s.Except) {
-		if !known[word] && !nameset.IsPattern(word) {
+		if !known[word] && !nameset.HasWildcard(word) {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine named %q", word).
 				WithSteps(
 					remedy.Fix("releases require full machine names"),
-					remedy.Fix(phrase.PullHint),
+					remedy.Fix(phrase.GitPullHint),
 					remedy.Fix("otherwise run", "team", "save", "--all"),
 				)
 		}

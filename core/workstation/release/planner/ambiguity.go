@@ -110,7 +110,7 @@ func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 // disambiguatingSelection returns the selection of a promotion which says that a clash's name means this machine.
 func disambiguatingSelection(r *history.Release, c *history.NameClash, meant string) *history.Selection {
 	isGone := func(word string) bool {
-		return !nameset.IsPattern(word) && !slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
+		return !nameset.HasWildcard(word) && !slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return m.Name == word || m.ID == word })
 	}
 	if !c.IsExclusion() {
 		return &history.Selection{Names: []string{meant}}

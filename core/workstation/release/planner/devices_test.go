@@ -26,7 +26,7 @@ func (tm *team) swap(c command) error {
 	old := tm.machine(c.words[0])
 	labels := maps.Clone(old.Labels)
 	releasestate.AddFrozenVersionLabels(labels, old.Report.HasReleases)
-	old.Labels = map[string]string{naming.ReplacedLabel: old.Name}
+	old.Labels = map[string]string{naming.ReplacedByLabel: old.Name}
 	old.Name = "old-" + old.ID
 	old.Report.Orders, old.Report.RepeatOrders = nil, nil // broken hardware claims nothing
 	tm.join(c)
@@ -37,7 +37,7 @@ func (tm *team) swap(c command) error {
 func (tm *team) delete(c command) error {
 	m := tm.machine(c.words[0])
 	tm.r.SuccessorNameByID[m.ID] = m.Name
-	if successor, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
+	if successor, isReplaced := m.Labels[naming.ReplacedByLabel]; isReplaced {
 		tm.r.SuccessorNameByID[m.ID] = successor
 	}
 	tm.r.Machines = history.Filter(tm.r.Machines, func(other *history.Machine) bool { return other != m })
@@ -49,8 +49,8 @@ func (tm *team) rename(c command) error {
 	former, name := c.words[0], c.words[1]
 	tm.machine(former).Name = name
 	for _, old := range tm.r.Machines {
-		if old.Labels[naming.ReplacedLabel] == former {
-			old.Labels[naming.ReplacedLabel] = name
+		if old.Labels[naming.ReplacedByLabel] == former {
+			old.Labels[naming.ReplacedByLabel] = name
 		}
 	}
 
@@ -87,7 +87,7 @@ func (ref *referee) deleteReplaced() {
 // checkInherited verifies that exactly the replacements whose predecessors ran a good version pass its health hold.
 func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.OrderRecord) {
 	ranIt := func(old *history.Machine) bool {
-		return old.Labels[naming.ReplacedLabel] == m.Name && old.Installed("till").Number == o.Release.Number
+		return old.Labels[naming.ReplacedByLabel] == m.Name && old.Installed("till").Number == o.Release.Number
 	}
 	key := fmt.Sprint(m.ID, o.Release.Number)
 	isFirst := d.IsCatchUp && m.Installed("till").Number == 0
@@ -164,7 +164,7 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 				isAmbiguous := ref.r.MachineNamed("a") != nil && !isNamed["a"]
 				had := map[string]bool{}
 				for _, m := range ref.r.Machines {
-					place := cmp.Or(m.Labels[naming.ReplacedLabel], m.Name)
+					place := cmp.Or(m.Labels[naming.ReplacedByLabel], m.Name)
 					had[place] = had[place] || m.Installed("till").Number != 0
 				}
 

@@ -107,7 +107,7 @@ func FullDownloadNotes(size int64, useful []string, machines []InstalledFiles) (
 
 	for _, why := range slices.Sorted(maps.Keys(names)) {
 		notes = append(notes, fmt.Sprintf("%s the whole version (%s before compression), because %s: %s",
-			phrase.Count(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Summarize(names[why], 5)))
+			phrase.CountWithNoun(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Summarize(names[why], 5)))
 	}
 
 	return notes

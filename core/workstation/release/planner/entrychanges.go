@@ -62,7 +62,7 @@ func (c *EntryChanges) ConfirmWarning() string {
 	if len(c.Reverted) == 0 {
 		return ""
 	}
-	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.Fold(c.Reverted), ", ")
+	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.FoldIntoRanges(c.Reverted), ", ")
 }
 
 // AddEntryChanges warns about the per-machine files that a new revision would change, including those for machines that
@@ -102,7 +102,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Deliver
 	}
 
 	if len(changes.Changed) > 0 {
-		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
+		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.FoldIntoRanges(changes.Changed), ", "))
 	}
 	p.AddConfirmWarning(changes.ConfirmWarning())
 }
@@ -112,7 +112,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets EntrySets, d *Deliver
 // of those that match no machine.
 func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
 	var changed []string
-	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.Compare) {
+	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.CompareNatural) {
 		current, err := EntryNamed(r, sets, v, name)
 		switch {
 		case err != nil:
@@ -131,7 +131,7 @@ func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, diff
 
 	sync := []string{"release", "sync", r.Name, "--each", dir}
 	again := slices.Clone(sync)
-	selection := nameset.Fold(changed)
+	selection := nameset.FoldIntoRanges(changed)
 	if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
 		selection = changed[i : i+1]
 	}
@@ -140,7 +140,7 @@ func CheckOnlyAdds(r *history.Release, sets EntrySets, v *history.Revision, diff
 		again = append(again, "--again", names)
 	}
 
-	return nil, fault.New(fault.Refused, CodeVersionDiffers, "the version has different per-machine files for %s", phrase.JoinNames(changed)).
+	return nil, fault.New(fault.Refused, CodeVersionDiffers, "the version has different per-machine files for %s", phrase.JoinNamesTruncated(changed)).
 		WithSteps(
 			remedy.Fix("to replace them first", again...).ThenRun(sync...),
 			remedy.Fix("to add only the new files, leave the changed ones out of the directory"),

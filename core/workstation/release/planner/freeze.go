@@ -122,7 +122,7 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 // wait because the version is unhealthy.
 func (p *Preview) AddOverrideWarnings(r *history.Release, d *Delivery) {
 	names := func(wanted func(*history.Machine) bool) string {
-		return strings.Join(nameset.Fold(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
+		return strings.Join(nameset.FoldIntoRanges(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
 	}
 
 	mark := d.Version.Mark()
@@ -168,10 +168,10 @@ func FrozenEffect(m *history.Machine, release string) Effect {
 // errAllFrozen returns the error for publishing a version whose machines are all frozen.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s",
-		v.Mark(), phrase.JoinNames(history.NamesOf(machines))).
+		v.Mark(), phrase.JoinNamesTruncated(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, specify the machines by name"),
-			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
+			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.FoldIntoRanges(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),
 		)
 }
 
@@ -245,8 +245,8 @@ func RejoinRingSteps(r *history.Release, machines []MachineState) (steps []remed
 	}
 
 	for _, c := range changes {
-		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.JoinNames(names[c]))
-		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.Fold(names[c]), []string{"--to", c.to.Version})...))
+		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.JoinNamesTruncated(names[c]))
+		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.FoldIntoRanges(names[c]), []string{"--to", c.to.Version})...))
 	}
 
 	return steps

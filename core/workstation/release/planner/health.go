@@ -53,7 +53,7 @@ func (d *Delivery) isUrgent(m *history.Machine) bool {
 func replacedVersions(r *history.Release) map[string][]int64 {
 	numbers := map[string][]int64{}
 	for _, old := range r.Machines {
-		if name := old.Labels[naming.ReplacedLabel]; name != "" {
+		if name := old.Labels[naming.ReplacedByLabel]; name != "" {
 			numbers[name] = append(numbers[name], old.Installed(r.Name).Number)
 		}
 	}

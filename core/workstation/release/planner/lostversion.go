@@ -46,7 +46,7 @@ func CheckNotAllLost(r *history.Release) error {
 		return nil
 	}
 	return fault.New(fault.Refused, history.CodeMissing,
-		"the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.JoinNames(history.NamesOf(keepers))).
+		"the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.JoinNamesTruncated(history.NamesOf(keepers))).
 		WithSteps(
 			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had per-machine files"),
 			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
@@ -78,7 +78,7 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 		return nil
 	}
 	return fault.New(fault.Refused, history.CodeMissing,
-		"the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.JoinNames(history.NamesOf(needing))).
+		"the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.JoinNamesTruncated(history.NamesOf(needing))).
 		WithSteps(remedy.Fix("publish this version with --each and the directory that contains them"))
 }
 
@@ -198,7 +198,7 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		}
 
 		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
-		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.JoinNames(history.NamesOf(same)))
+		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.JoinNamesTruncated(history.NamesOf(same)))
 		if back := rollbackHintFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}

@@ -137,7 +137,7 @@ func (s MachineState) explain() string {
 	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
 		return fmt.Sprintf("%s ended with exit code %d", phrase.Sanitize(s.Order.Release.Version), *s.Order.Exit)
 	case s.Order != nil:
-		return phrase.Sanitize(s.Order.Release.Version) + " " + phrase.OrderState(*s.Order)
+		return phrase.Sanitize(s.Order.Release.Version) + " " + phrase.DescribeOrderState(*s.Order)
 	case s.DisplayState() == releasestate.Frozen:
 		return ""
 	case s.State == releasestate.Failed:

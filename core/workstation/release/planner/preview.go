@@ -79,7 +79,7 @@ func (p *Preview) Changes() []Change {
 	}
 
 	slices.SortStableFunc(changes, func(x, y Change) int {
-		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.Compare(y.From, x.From))
+		return cmp.Or(cmp.Compare(slices.Index(actionOrder, x.Action), slices.Index(actionOrder, y.Action)), nameset.CompareNatural(y.From, x.From))
 	})
 	return changes
 }

@@ -125,7 +125,7 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 
 	for _, v := range all {
 		if len(names[v]) > 0 {
-			rings = append(rings, v.Version+" on "+phrase.JoinNames(nameset.Fold(names[v])))
+			rings = append(rings, v.Version+" on "+phrase.JoinNamesTruncated(nameset.FoldIntoRanges(names[v])))
 		}
 	}
 
@@ -142,7 +142,7 @@ func checkPilotHealth(r *history.Release, v *history.Revision) (warnings []strin
 
 	if !healthOf(r)[v.Number].BlocksRollout() {
 		if len(failing) > 0 {
-			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.JoinNames(failing)))
+			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.JoinNamesTruncated(failing)))
 		}
 		return warnings, nil
 	}
@@ -155,7 +155,7 @@ func checkPilotHealth(r *history.Release, v *history.Revision) (warnings []strin
 	}
 
 	return nil, fault.New(fault.Refused, "version_not_good",
-		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.JoinNames(failing)).
+		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.JoinNamesTruncated(failing)).
 		WithSteps(
 			remedy.Inspect("to see what to do", "overview"),
 			remedy.Fix("if the version is not the cause, fix the machine, or "+tryByName),

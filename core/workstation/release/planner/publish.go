@@ -41,7 +41,7 @@ func AddLeavingMachines(r *history.Release, plan *Preview, draft Publication) {
 	}
 
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
-		draft.Version, r.Name, phrase.JoinNames(history.NamesOf(dropped))))
+		draft.Version, r.Name, phrase.JoinNamesTruncated(history.NamesOf(dropped))))
 	if !draft.RemoveUnselected {
 		plan.Warnings = append(plan.Warnings,
 			"to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")

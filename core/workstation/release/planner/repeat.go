@@ -94,5 +94,5 @@ func (repeat Repetition) WindowWarnings() []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("warning: --window does not affect the waiting orders for %s; first run: fleet order cancel %s",
-		phrase.JoinNames(history.NamesOf(unchanged)), printable.Shell(v.Submitter+":"+v.BatchID()))}
+		phrase.JoinNamesTruncated(history.NamesOf(unchanged)), printable.ShellCommand(v.Submitter+":"+v.BatchID()))}
 }

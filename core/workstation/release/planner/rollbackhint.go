@@ -21,9 +21,9 @@ type RollbackHint struct {
 
 // Step returns the rollback as a step. Its text is the prefix, followed by words such as "roll k1, k2 back from v3 to v2".
 func (h *RollbackHint) Step(prefix string) remedy.Step {
-	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.JoinNames(h.Machines), h.From, h.To)
+	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.JoinNamesTruncated(h.Machines), h.From, h.To)
 	if h.hasMachineWithoutVersion {
-		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.JoinNames(h.Machines))
+		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.JoinNamesTruncated(h.Machines))
 	}
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }

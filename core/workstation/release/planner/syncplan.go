@@ -71,7 +71,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 			switch {
 			case d.Action == ActionSkip:
 				plan.addMissed(m, fault.New(fault.Refused, "label_disputed", "nothing was changed because %s", d.Reason).
-					WithSteps(remedy.Fix(phrase.PullHint), remedy.Inspect("if they still differ", "overview")))
+					WithSteps(remedy.Fix(phrase.GitPullHint), remedy.Inspect("if they still differ", "overview")))
 			case d.Action == ActionCancelOrder:
 				plan.Cancellations = append(plan.Cancellations, Cancellation{d, m})
 			case d.Action == ActionLeave && !canLeaveRelease(r, m):

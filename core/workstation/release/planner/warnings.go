@@ -43,7 +43,7 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 	for _, change := range p.Changes() {
 		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
 			notes = append(notes, fmt.Sprintf("warning: %s will be downgraded from %s to the earlier version %s on %s",
-				r.Name, change.From, change.To, phrase.JoinNames(nameset.Fold(change.Machines))))
+				r.Name, change.From, change.To, phrase.JoinNamesTruncated(nameset.FoldIntoRanges(change.Machines))))
 		}
 	}
 	return notes

@@ -131,7 +131,7 @@ func (s *EntrySet) WarnUnmatched() {
 	}
 	if len(unknown) > 0 {
 		s.shelf.Client.Progress.Notef("fleet: no machine has these names yet, so their per-machine files are kept for later: %s",
-			phrase.JoinNames(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+			phrase.JoinNamesTruncated(slices.SortedFunc(maps.Keys(unknown), nameset.CompareNatural)))
 	}
 }
 

@@ -123,7 +123,7 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 	}
 
 	slices.SortFunc(machines, func(x, y *history.Machine) int {
-		return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
+		return cmp.Or(nameset.CompareNatural(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
 	})
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
 }
@@ -134,7 +134,7 @@ func readAbsentMachines(client *batch.Client, listed []*history.Machine) (map[st
 	absent, deletedErr := client.Dirs.SuccessorNames(client.Plane.Team())
 	entries, err := client.Plane.TeamEntries().All()
 	for _, e := range entries {
-		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedLabel], e.Name)
+		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedByLabel], e.Name)
 	}
 	for _, m := range listed {
 		delete(absent, m.ID)

@@ -76,7 +76,7 @@ func (e *evidenceReader) batchOf(ctx context.Context, v *history.Revision) (*wir
 		return live, nil
 	}
 	live, err := e.client.Client.Batch(ctx, v.Submitter, v.BatchID())
-	if err != nil && fault.Of(err).Exit == fault.NotFound {
+	if err != nil && fault.Of(err).ExitStatus == fault.NotFound {
 		return nil, nil
 	}
 	return &live, err

@@ -257,7 +257,7 @@ func (s *Shelf) hasNoKeys() bool {
 }
 
 func (s *Shelf) noKeyError() error {
-	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.PullHint))
+	steps := remedy.FromText(cmp.Or(s.Client.Depot.KeyAdvice, phrase.GitPullHint))
 	if !s.isMemberWorkstation() {
 		steps = append(steps, remedy.Inspect("jobs never receive that key; a job can see the machines' versions with", "release", "ls"))
 	}

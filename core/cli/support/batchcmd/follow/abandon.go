@@ -26,14 +26,14 @@ func abandonedOutput(o wire.OrderRecord) *wire.MissingOutput {
 	return &wire.MissingOutput{
 		Code:    fault.CodeCanceled,
 		Message: "fleet stopped before it had all of the output",
-		Hint:    outputHint(phrase.OrderName(o)).Sentence(),
+		Hint:    outputHint(phrase.QualifiedOrderID(o)).Sentence(),
 	}
 }
 
 // abandon prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
 // script needs the batch ID and the results so far (R59). No task may be running.
 func (s *watchRun) abandon(cause error) error {
-	if !s.json || s.Report.WriteErr() != nil {
+	if !s.json || s.Report.StdoutErr() != nil {
 		return cause
 	}
 
@@ -60,6 +60,6 @@ func (s *watchRun) abandon(cause error) error {
 		s.report(m)
 	}
 
-	s.Report.FinishEarly(name)
+	s.Report.PrintPartialJSON(name)
 	return cause
 }

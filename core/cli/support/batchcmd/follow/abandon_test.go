@@ -25,7 +25,7 @@ type endless struct{}
 func (endless) Reaches(lookup.Machine) bool { return true }
 
 func (endless) Print(ctx context.Context, one *fanout.MachineCall, _ string) error {
-	fmt.Fprintln(one.Out, "half")
+	fmt.Fprintln(one.RawOut, "half")
 	<-ctx.Done()
 	return ctx.Err()
 }

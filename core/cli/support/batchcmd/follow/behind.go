@@ -33,10 +33,10 @@ func (s *watchRun) noteBatchAhead(ctx context.Context, m *watchedOrder) {
 	}
 
 	s.notef("fleet: %s: the paced batch %s comes first, and has not reached this machine yet; to see it: %s",
-		s.Report.Label(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
+		s.Report.MachineLabel(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
 	if isPlainCommand := own.Kind == wire.KindRun && !own.Alone; isPlainCommand {
 		s.notef("fleet: if your command cannot wait, cancel it with %s, and rerun it on %s with --repair",
-			command.Quote("fleet", "order", "cancel", phrase.OrderName(own)), s.Report.Label(m.Machine))
+			command.Quote("fleet", "order", "cancel", phrase.QualifiedOrderID(own)), s.Report.MachineLabel(m.Machine))
 	}
 }
 

@@ -35,7 +35,7 @@ func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
 	}
 
 	s.printedNotes["check-in"] = true
-	if !command.IsTerminal(s.Report.NoteCall().Stderr) {
+	if !command.IsTerminal(s.Report.ProgressSafeCall().Stderr) {
 		return
 	}
 
@@ -47,7 +47,7 @@ func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
 		return
 	}
 
-	name := s.Report.Label(m.Machine)
+	name := s.Report.MachineLabel(m.Machine)
 	if len(s.targets) == 1 {
 		s.notef("fleet: waiting for %s to fetch the order (%s)", name, DescribeNextCheckIn(row, pollInterval))
 	} else {

@@ -203,7 +203,7 @@ func (d *Depot) print(ctx context.Context, one *fanout.MachineCall, id string, a
 			return err
 		}
 		if last {
-			one.StdoutComplete = one.LostBytes > 0 && stream.confirmsStdout(ctx, one.StdoutBytes)
+			one.StdoutComplete = one.LostOutputBytes > 0 && stream.confirmsStdout(ctx, one.StdoutBytes)
 			return nil
 		}
 	}

@@ -244,13 +244,13 @@ func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
 		Machine:          command.Quote(one.DisplayName()),
 		Stdout:           countedStdout{one},
-		Stderr:           one.Err,
+		Stderr:           one.RawErr,
 		IsTerminal:       command.IsTerminal(one.Stdout),
 		IsStderrTerminal: command.IsTerminal(one.Stderr),
 		ReconnectTimeout: reconnectTimeout,
 		OnOutputLost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
-			one.LostBytes += to - from
+			one.LostOutputBytes += to - from
 		},
 	})
 	one.StdoutComplete = err == nil && exit.StdoutBytes != nil && *exit.StdoutBytes == one.StdoutBytes

@@ -17,7 +17,7 @@ const codeOutputStays = "no_route"
 
 // giveUpOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
 func (s *watchRun) giveUpOutput(m *watchedOrder, err error) {
-	again := outputHint(phrase.OrderName(m.Order)).Sentence()
+	again := outputHint(phrase.QualifiedOrderID(m.Order)).Sentence()
 	switch {
 	case err == nil || !s.Source.Reaches(m.Machine):
 		m.missingOutput = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
@@ -43,7 +43,7 @@ func (s *watchRun) noteUnreachableOutput(m batch.Target) {
 	case s.singleMachine:
 		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
 	default:
-		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.Label(m.Machine), advice)
+		s.notef("fleet: the output remains on machines that are not reachable over SSH, such as %s%s", s.Report.MachineLabel(m.Machine), advice)
 	}
 }
 
@@ -59,7 +59,7 @@ func (s *watchRun) noteMissingOutput() {
 		if names[m.missingOutput.Code] == nil {
 			firsts = append(firsts, m.missingOutput)
 		}
-		names[m.missingOutput.Code] = append(names[m.missingOutput.Code], s.Report.Label(m.Machine))
+		names[m.missingOutput.Code] = append(names[m.missingOutput.Code], s.Report.MachineLabel(m.Machine))
 	}
 
 	for _, missing := range firsts {
@@ -68,7 +68,7 @@ func (s *watchRun) noteMissingOutput() {
 		if len(names[missing.Code]) > 1 {
 			failure = failure.WithSteps(outputHint(s.BatchName))
 		}
-		NoteFailure(s.Report.NoteCall().Call, "fleet: "+phrase.JoinNames(names[missing.Code]), failure)
+		NoteFailure(s.Report.ProgressSafeCall().Call, "fleet: "+phrase.JoinNamesTruncated(names[missing.Code]), failure)
 	}
 }
 

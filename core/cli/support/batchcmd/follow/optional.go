@@ -21,7 +21,7 @@ func (l *Links) markOptional(ctx context.Context, one *fanout.MachineCall, order
 	if !l.Depot.Reaches(one.Machine) {
 		return ctx
 	}
-	return sshconfig.WithOptional(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
+	return sshconfig.WithOptionalConn(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
 }
 
 // awaitResult waits until the order's result is available without SSH. It returns false if ctx ends first, or if the

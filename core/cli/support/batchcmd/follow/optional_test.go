@@ -72,7 +72,7 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 				got := 0
 				links := NewLinks(reach.Reach{Open: func(ctx context.Context, _ *factory.Call, _ lookup.Machine) (reach.Target, error) {
 					got++
-					if sshconfig.IsOptional(ctx) != tt.hasDepot {
+					if sshconfig.IsOptionalConn(ctx) != tt.hasDepot {
 						t.Errorf("want optional = %v", tt.hasDepot)
 					}
 					return nil, errors.New("refused")

@@ -27,9 +27,9 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 	}
 
 	code := cmp.Or(o.Code, o.State)
-	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", phrase.OrderName(o), phrase.OrderState(o))
+	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", phrase.QualifiedOrderID(o), phrase.DescribeOrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
-		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is unknown", phrase.OrderName(o), phrase.OrderState(o))
+		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is unknown", phrase.QualifiedOrderID(o), phrase.DescribeOrderState(o))
 	}
 
 	return 0, f.WithSteps(refusalHints(o)...)
@@ -37,8 +37,8 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 
 // unsignedError returns the error for a result that the plane reports but the machine did not sign.
 func unsignedError(o wire.OrderRecord) error {
-	name := phrase.MachineName(o.MachineName, o.Machine)
-	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.OrderName(o)).
+	name := phrase.MachineNameOrID(o.MachineName, o.Machine)
+	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.QualifiedOrderID(o)).
 		WithSteps(
 			localstate.PullStep,
 			remedy.Fix("the plane may be compromised, or one of its replicas is too old for signed results: ask its operator to update planed"),
@@ -50,7 +50,7 @@ func unsignedError(o wire.OrderRecord) error {
 
 // refusalHints returns the steps for an order that the machine refused, or nil if no step helps.
 func refusalHints(o wire.OrderRecord) []remedy.Step {
-	name := phrase.MachineName(o.MachineName, o.Machine)
+	name := phrase.MachineNameOrID(o.MachineName, o.Machine)
 	switch o.Code {
 	case wire.OrderSignerUnknown:
 		return []remedy.Step{

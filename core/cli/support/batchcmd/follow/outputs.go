@@ -52,7 +52,7 @@ func (o Outputs) Print(ctx context.Context, one *fanout.MachineCall, order strin
 type countedStdout struct{ one *fanout.MachineCall }
 
 func (c countedStdout) Write(p []byte) (int, error) {
-	n, err := c.one.Out.Write(p)
+	n, err := c.one.RawOut.Write(p)
 	c.one.StdoutBytes += int64(n)
 	return n, err
 }
@@ -71,7 +71,7 @@ func newOutputWriter(one *fanout.MachineCall, at int64) *outputWriter {
 func (w *outputWriter) write(part depot.Part) error {
 	if part.Offset > w.offset {
 		w.one.Notef("fleet: %d bytes of output are missing, because the machine did not upload them", part.Offset-w.offset)
-		w.one.LostBytes += part.Offset - w.offset
+		w.one.LostOutputBytes += part.Offset - w.offset
 		w.offset = part.Offset
 	}
 
@@ -86,7 +86,7 @@ func (w *outputWriter) write(part depot.Part) error {
 		var to io.Writer = countedStdout{w.one}
 		terminal := command.IsTerminal(w.one.Stdout)
 		if piece.Stderr {
-			to = w.one.Err
+			to = w.one.RawErr
 			terminal = command.IsTerminal(w.one.Stderr)
 		}
 

@@ -52,11 +52,11 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, 
 // this message would appear out of order.
 func (s *watchRun) notePhase(m *watchedOrder) {
 	phase := m.Order.Phase
-	if s.printsOutputOf(m) || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
+	if s.printsOutputOf(m) || s.json || s.Report.GroupsOutput() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
 	if s.isFirstNote("phase " + m.ID + " " + phase) {
-		s.notef("fleet: %s: phase %s", s.Report.Label(m.Machine), phase)
+		s.notef("fleet: %s: phase %s", s.Report.MachineLabel(m.Machine), phase)
 	}
 }
 
@@ -64,11 +64,11 @@ func (s *watchRun) notePhase(m *watchedOrder) {
 // a successful order's warning. It prints nothing for other orders.
 func NotePhases(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
-		c.Notef("%s: %s", phrase.OrderName(o), describeWarning(o.Warning))
+		c.Notef("%s: %s", phrase.QualifiedOrderID(o), describeWarning(o.Warning))
 	}
-	if description := phrase.OrderFailure(o); description != "" && !c.WantsJSON() {
-		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeHint(phrase.OrderName(o)))
-		NoteFailure(c, phrase.OrderName(o), failure)
+	if description := phrase.DescribeOrderFailure(o); description != "" && !c.WantsJSON() {
+		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeHint(phrase.QualifiedOrderID(o)))
+		NoteFailure(c, phrase.QualifiedOrderID(o), failure)
 	}
 }
 
@@ -82,7 +82,7 @@ func (s *watchRun) printsOutputOf(m *watchedOrder) bool {
 
 // exitCause explains the exit code of a target. It has no hint if the output has already shown the cause.
 func (s *watchRun) exitCause(m *watchedOrder) fanout.ExitCause {
-	cause := fanout.ExitCause{Message: phrase.OrderFailure(m.Order)}
+	cause := fanout.ExitCause{Message: phrase.DescribeOrderFailure(m.Order)}
 	if !s.printsOutputOf(m) {
 		cause.Hint = causeHint(s.BatchName).Sentence()
 	}

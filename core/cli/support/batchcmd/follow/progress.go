@@ -29,8 +29,8 @@ func (s *watchRun) noteDownload(m *watchedOrder) {
 	}
 
 	m.lastDownloadNote = now
-	name := s.Report.Label(m.Machine)
-	description := phrase.DescribeDownload(*d)
+	name := s.Report.MachineLabel(m.Machine)
+	description := phrase.DescribeDownloadProgress(*d)
 	if cause := describeStuck(d.StuckReason); cause != "" {
 		description += " (" + cause + ")"
 	}

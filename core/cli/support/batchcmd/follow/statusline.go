@@ -18,8 +18,8 @@ const barWidth = 12
 // showStatus updates the status line. "counts" is as for statusLine.
 func (s *watchRun) showStatus(counts map[string]int) {
 	elapsed := time.Since(s.startedAt)
-	if s.Report.Prefixed() || len(s.targets) != 1 {
-		s.Report.SetCount(statusLine(s.Report.Counts(), counts, elapsed))
+	if s.Report.PrefixesLines() || len(s.targets) != 1 {
+		s.Report.SetProgress(statusLine(s.Report.Counts(), counts, elapsed))
 		return
 	}
 
@@ -29,7 +29,7 @@ func (s *watchRun) showStatus(counts map[string]int) {
 		doing = "running"
 	}
 	if !only.reported {
-		s.Report.SetCount(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), s.Report.Label(only.Machine), doing))
+		s.Report.SetProgress(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), s.Report.MachineLabel(only.Machine), doing))
 	}
 }
 
