@@ -139,7 +139,7 @@ type Agent struct {
 	loopbackErr           atomic.Pointer[string]
 	proxy                 atomic.Pointer[proxyState]
 	proxyWatch            proxywatch.Watcher
-	proxySource           *proxy.Source
+	proxySource           *proxy.SettingSource
 	signerReport          atomic.Pointer[signerReport] // never nil after setUp
 	signerReportMu        sync.Mutex                   // keeps an earlier report from replacing a later one
 	orderJournalErr       atomic.Pointer[string]       // why this machine cannot run orders; nil if it can

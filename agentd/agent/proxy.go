@@ -26,8 +26,8 @@ func (a *Agent) loadProxy() {
 }
 
 // newProxySource is for processes that have the environment of the agent's service.
-func newProxySource(data string) *proxy.Source {
-	return &proxy.Source{DataDir: data, ServiceSetting: proxy.FromEnv(os.Getenv)}
+func newProxySource(data string) *proxy.SettingSource {
+	return &proxy.SettingSource{DataDir: data, ServiceEnvSetting: proxy.FromEnv(os.Getenv)}
 }
 
 // usesProxy reports whether requests for the plane's URL go through a proxy.

@@ -154,7 +154,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return fault.Usagef("--plane: %s", err)
 	}
 
-	choice, err := opts.proxy.Read(c, false)
+	choice, err := opts.proxy.ParseChoice(c, false)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 
 	if pin := e.opts.caPin; pin != "" {
-		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.effectiveSetting()); err != nil {
+		if roots, err = planeclient.FetchPinnedRootVia(ctx, e.planeURL, pin, *e.proxy.effectiveSetting()); err != nil {
 			return e.proxy.withProxyHint(err)
 		}
 	}

@@ -24,7 +24,7 @@ func (e *enrollment) awaitApproval(ctx context.Context, roots string, request en
 		return admissionResult{}, err
 	}
 
-	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), Joining: true}
+	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.effectiveSetting(), IsJoiningMachine: true}
 	if gate != nil {
 		options.GateToken = secret.FromString(gate.Value)
 	}

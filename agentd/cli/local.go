@@ -62,7 +62,7 @@ func requestToken(ctx context.Context, run string, want wire.TokenMint) (wire.To
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	path := filepath.Join(run, agentpath.MintSocket)
-	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return dialAgent(ctx, path) }, want)
+	minted, err := mint.RequestToken(ctx, func(ctx context.Context) (net.Conn, error) { return dialAgent(ctx, path) }, want)
 	if isNotListening(err) {
 		return minted, notRunningError(path)
 	}

@@ -39,9 +39,9 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	s, err := proxy.Load(d.Data)
 	doc := proxyDoc(s, d)
 
-	next, nextErr := proxy.LoadNext(d.Data)
+	next, nextErr := proxy.LoadFallback(d.Data)
 	if next != nil {
-		doc.Next = cmp.Or(next.Address(), proxy.Off)
+		doc.Next = cmp.Or(next.URLWithoutCredentials(), proxy.Off)
 	}
 
 	return c.PrintResult(doc, cmp.Or(err, nextErr), func() error {
@@ -55,11 +55,11 @@ func proxyDoc(s *proxy.Setting, d agentpath.Dirs) wire.Proxy {
 		return wire.Proxy{Schema: wire.SchemaProxy}
 	}
 	p, _ := credential.Open(credential.Dir(d.Data)).PlaneAndGate()
-	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.IsUsedFor(p.URL))}
+	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.URLWithoutCredentials(), NoProxy: s.NoProxy, Used: s.URLWithoutCredentials() != "" && (p == nil || s.IsUsedFor(p.URL))}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	choice, err := opts.proxy.Read(c, true)
+	choice, err := opts.proxy.ParseChoice(c, true)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	}
 
 	plan := planProxy(ctx, c, d, choice)
-	plan.clearsStoredNext = c.Getenv(proxy.InstallingVariable) == ""
+	plan.clearsStoredNext = c.Getenv(proxy.InstallingEnvVar) == ""
 	if opts.storeAsNext {
 		err = plan.storeAsNext(ctx)
 	} else {
@@ -104,8 +104,8 @@ func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice pr
 		env[k] = v
 	}
 	stored, _ := proxy.Load(d.Data) // treat a damaged file as missing; the running agent reports the damage
-	next := choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored)
-	return proxyPlan{dirs: d, stored: stored, proposed: next, isExplicit: !choice.Value.Empty()}
+	next := choice.SettingToStore(proxy.FromEnv(func(k string) string { return env[k] }), stored)
+	return proxyPlan{dirs: d, stored: stored, proposed: next, isExplicit: !choice.URLOrKeyword.Empty()}
 }
 
 // effectiveSetting returns the proxy setting that will apply once the plan is carried out.
@@ -119,7 +119,7 @@ func (p proxyPlan) withProxyHint(err error) error {
 	if f == nil || f.ExitStatus != fault.Unreachable || p.isExplicit {
 		return err
 	}
-	if f.Hint != "" && p.effectiveSetting().Address() == "" {
+	if f.Hint != "" && p.effectiveSetting().URLWithoutCredentials() == "" {
 		return err
 	}
 	return f.WithHint("%s", p.unreachableHint())
@@ -127,7 +127,7 @@ func (p proxyPlan) withProxyHint(err error) error {
 
 // unreachableHint suggests another route to an unreachable plane. It returns "" if the user chose the route.
 func (p proxyPlan) unreachableHint() string {
-	switch address := p.effectiveSetting().Address(); {
+	switch address := p.effectiveSetting().URLWithoutCredentials(); {
 	case p.isExplicit:
 		return ""
 	case address != "":
@@ -184,7 +184,7 @@ func (p proxyPlan) testAndStore(ctx context.Context, force bool) error {
 	}
 
 	if p.clearsStoredNext { // first, so that the agent cannot replace the new setting with the prepared one
-		if err := proxy.ClearNext(p.dirs.Data); err != nil {
+		if err := proxy.ClearFallback(p.dirs.Data); err != nil {
 			return err
 		}
 	}
@@ -201,7 +201,7 @@ func (p proxyPlan) storeAsNext(ctx context.Context) error {
 	if err := p.proposed.Check(); err != nil {
 		return err
 	}
-	if err := p.proposed.StoreNext(p.dirs.Data); err != nil {
+	if err := p.proposed.StoreFallback(p.dirs.Data); err != nil {
 		return err
 	}
 

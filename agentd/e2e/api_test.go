@@ -35,7 +35,7 @@ func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
 	}
 
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "sleep 1000; : argument-of-mine"},
 		Env:  map[string]string{"PRIVATE": "value-of-mine"},
 	})

@@ -24,7 +24,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, Stdin: true})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, Stdin: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,17 +84,17 @@ func TestTerminalSession(t *testing.T) { // R34
 	m.start()
 	var out output
 	in, typed := io.Pipe()
-	sizes := make(chan agentclient.Size)
+	sizes := make(chan agentclient.TerminalSize)
 	done := make(chan error, 1)
 
 	go func() {
-		_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm-256color", Rows: 24, Cols: 80},
+		_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm-256color", Rows: 24, Cols: 80},
 			Argv: []string{
 				"sh",
 				"-c",
 				`trap 'stty size' WINCH; trap 'echo interrupted; exit 9' INT; echo "$TERM"; read word; echo "word is $word"; while :; do sleep 0.05; done`,
 			}},
-			agentclient.Attachment{Stdout: &out, Stdin: in, Resizes: sizes, InitialSize: agentclient.Size{Rows: 24, Cols: 80}})
+			agentclient.Attachment{Stdout: &out, Stdin: in, Resizes: sizes, InitialSize: agentclient.TerminalSize{Rows: 24, Cols: 80}})
 		if err == nil && exit.Code != 9 {
 			err = fmt.Errorf("%+v", exit)
 		}
@@ -104,7 +104,7 @@ func TestTerminalSession(t *testing.T) { // R34
 	m.waitFor("the terminal's type", func() bool { return out.String() == "xterm-256color\r\n" })
 	io.WriteString(typed, "hello\r")
 	m.waitFor("one echo and the reply", func() bool { return strings.HasSuffix(out.String(), "\nhello\r\nword is hello\r\n") })
-	sizes <- agentclient.Size{Rows: 40, Cols: 132}
+	sizes <- agentclient.TerminalSize{Rows: 40, Cols: 132}
 	m.waitFor("the new size", func() bool { return strings.HasSuffix(out.String(), "40 132\r\n") })
 	io.WriteString(typed, "\x03")
 	if err := <-done; err != nil {
@@ -164,7 +164,7 @@ func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Stdin: true,
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Stdin: true,
 		Argv: []string{"sh", "-c", `stty -echo; printf 'old\033[6n;'; read line; printf 'new\033[6n;'; read line`}})
 	if err != nil {
 		t.Fatal(err)
@@ -215,7 +215,7 @@ func TestCompressedScrollbackIsWholeAfterRestartAndExit(t *testing.T) { // R34
 		fmt.Fprintf(&want, "line %d of a listing that is long enough to be compressed\n", i+1)
 	}
 	script := fmt.Sprintf("seq -f 'line %%g of a listing that is long enough to be compressed' %d; read _", lines)
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Argv: []string{"sh", "-c", script}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Argv: []string{"sh", "-c", script}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func TestCompressedScrollbackIsWholeAfterRestartAndExit(t *testing.T) { // R34
 	var shown output
 	ended := make(chan error, 1)
 	go func() {
-		_, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &shown, IsTerminal: true, OnOutputSkipped: func(_, _ int64) {}})
+		_, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &shown, IsOutputTerminal: true, OnOutputSkipped: func(_, _ int64) {}})
 		ended <- err
 	}()
 	m.waitFor("the scrollback in a terminal", func() bool {

@@ -117,7 +117,7 @@ func BenchmarkExecTrue(b *testing.B) {
 	var took []float64
 	for b.Loop() {
 		began := time.Now()
-		_, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
+		_, exit, err := c.RunSession(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 		if err != nil || exit.Code != 0 {
 			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
@@ -143,7 +143,7 @@ func BenchmarkLogin(b *testing.B) {
 	defer login.Close()
 
 	run := func(c *agentclient.Client) {
-		if _, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
+		if _, exit, err := c.RunSession(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
 			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 	}
@@ -169,7 +169,7 @@ func BenchmarkShimMemory(b *testing.B) {
 	c := m.client()
 	var rss []float64
 	for b.Loop() {
-		s, err := c.Create(b.Context(), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+		s, err := c.CreateSession(b.Context(), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -194,7 +194,7 @@ func BenchmarkStreamOutput(b *testing.B) {
 
 	for b.Loop() {
 		var out counting
-		_, exit, err := c.Run(b.Context(), wire.SessionRequest{
+		_, exit, err := c.RunSession(b.Context(), wire.SessionRequest{
 			Argv: []string{"head", "-c", strconv.Itoa(size), "/dev/zero"},
 		}, agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != 0 || out != size {

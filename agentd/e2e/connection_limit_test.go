@@ -94,7 +94,7 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 	checkBesideSlowClients(t, port, strings.TrimSpace(m.must("", "token")), 1100)
 
 	tok := strings.Repeat("0123456789abcdef", 4)
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}

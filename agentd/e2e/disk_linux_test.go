@@ -124,7 +124,7 @@ func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 
 	got := &output{}
 	// The output is larger than the disk, and smaller than the spool's limit.
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
@@ -148,7 +148,7 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 	m.start()
 	var out bytes.Buffer
 
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", `cat /dev/zero >"$0" 2>/dev/null; echo build failed; exit 3`, m.data + "/filler"},
 	}, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 3 || out.String() != "build failed\n" {
@@ -156,7 +156,7 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 	}
 
 	free := m.fill()
-	_, err = m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
+	_, err = m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
 	if err != nil { // Create must succeed: on a full disk, the session is stored in the runtime directory
 		t.Errorf("a session on a full disk: %v", err)
 	}
@@ -177,7 +177,7 @@ func TestOldOutputIsDeletedForNewSessions(t *testing.T) { // R34
 
 	for n := range 20 { // together, the sessions write three times the size of the disk
 		var out bytes.Buffer
-		_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "600000", "/dev/zero"}}, agentclient.Attachment{Stdout: &out})
+		_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "600000", "/dev/zero"}}, agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != 0 || out.Len() != 600000 {
 			t.Fatalf("session %d: %+v, %v, %d bytes", n, exit, err, out.Len())
 		}
@@ -199,7 +199,7 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 	free := m.fill()
 	defer free()
 
-	_, err := m.client().Write(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader(strings.Repeat("new", 1<<20)))
+	_, err := m.client().WriteFile(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader(strings.Repeat("new", 1<<20)))
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeDiskFull {
 		t.Errorf("Write: got %v, want an error with code wire.CodeDiskFull", err)
 	}

@@ -135,7 +135,7 @@ func TestListLargeDirectory(t *testing.T) {
 	}
 
 	seen := map[wire.Bytes]bool{}
-	if err := m.client().List(ctx(t), dir, func(i wire.FileInfo) error { seen[i.Name] = true; return nil }); err != nil || len(seen) != n {
+	if err := m.client().ListDir(ctx(t), dir, func(i wire.FileInfo) error { seen[i.Name] = true; return nil }); err != nil || len(seen) != n {
 		t.Errorf("%d of %d entries, %v", len(seen), n, err)
 	}
 
@@ -166,7 +166,7 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 	defer c.Close()
 
 	var out bytes.Buffer
-	if _, err := c.Read(ctx(t), file, 5, -1, &out); err != nil || !bytes.Equal(out.Bytes(), content[5:]) {
+	if _, err := c.ReadFile(ctx(t), file, 5, -1, &out); err != nil || !bytes.Equal(out.Bytes(), content[5:]) {
 		t.Fatalf("%v: %d bytes of %d", err, out.Len(), len(content)-5)
 	}
 	if len(d.cuts) != 0 {
@@ -175,7 +175,7 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 
 	// If the file changes while the connection is lost, the read fails instead of continuing.
 	d.cuts = []int64{900_000}
-	_, err := c.Read(ctx(t), file, 0, -1, writerFunc(func(p []byte) (int, error) {
+	_, err := c.ReadFile(ctx(t), file, 0, -1, writerFunc(func(p []byte) (int, error) {
 		return len(p), os.WriteFile(file, []byte("another"), 0o600)
 	}))
 	if f := fault.Of(err); f.Code != wire.CodeChanged {
@@ -200,7 +200,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 
 	c := m.client()
 	broken := errors.New("input failed")
-	if _, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
+	if _, err := c.WriteFile(ctx(t), file, agentclient.WriteOptions{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
 		readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
 		t.Errorf("Write: got %v, want error %v", err, broken)
 	}
@@ -212,7 +212,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 
 	half := make(chan struct{})
 	sent := false
-	_, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, readerFunc(func(p []byte) (int, error) {
+	_, err := c.WriteFile(ctx(t), file, agentclient.WriteOptions{}, readerFunc(func(p []byte) (int, error) {
 		if sent {
 			m.kill() // after half of the content was sent
 			close(half)
@@ -232,7 +232,7 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	}
 
 	m.start()
-	if _, err := c.Write(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader("new")); err != nil {
+	if _, err := c.WriteFile(ctx(t), file, agentclient.WriteOptions{}, strings.NewReader("new")); err != nil {
 		t.Error(err)
 	}
 

@@ -39,7 +39,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 		}
 	}
 
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func TestForwardPassesHalfClose(t *testing.T) {
 
 	c := m.client()
 	for _, to := range targets {
-		conn, err := c.Forward(ctx(t), to)
+		conn, err := c.DialRemote(ctx(t), to)
 		if err != nil {
 			t.Fatalf("Forward failed: %v, %v", to, err)
 		}
@@ -116,7 +116,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 
 	conns := make([]net.Conn, 300)
 	for i := range conns {
-		conn, err := c.Forward(ctx(t), to)
+		conn, err := c.DialRemote(ctx(t), to)
 		if err != nil {
 			t.Fatalf("Forward failed: %v, %v", i, err)
 		}
@@ -152,7 +152,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 	}
 
 	socket := m.root + "/child.sock"
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{serveEnv: socket}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{serveEnv: socket}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +255,7 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 		outgoing.LocalAddr().String():  wire.CodeNoListener,
 		"@abstract":                    wire.CodeBadRequest,
 	} {
-		conn, err := c.Forward(ctx(t), to)
+		conn, err := c.DialRemote(ctx(t), to)
 		if err == nil {
 			conn.Close()
 		}

@@ -63,7 +63,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 
 	m.start()
 	p.Await(t, "generation 2", isRotated)
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	m.start()
 	first := p.Await(t, "generation 2", isRotated)
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 
 	umask := func() string {
 		var out bytes.Buffer
-		if _, _, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask"}}, agentclient.Attachment{Stdout: &out}); err != nil {
+		if _, _, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask"}}, agentclient.Attachment{Stdout: &out}); err != nil {
 			t.Fatal(err)
 		}
 		return strings.TrimSpace(out.String())
@@ -317,7 +317,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 		t.Fatal("umask", got)
 	}
 
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -272,7 +272,7 @@ func TestMachineThatWasToldRefusesCancelledOrder(t *testing.T) { // R48
 	t.Parallel()
 	m, p, key := withOrders(t)
 	cancelled := m.signed(p, m.orderAudienceKey(), key, "late", "true", nil)
-	if err := m.client().CancelOrder(ctx(t), "late"); err != nil {
+	if err := m.client().PreventOrderStart(ctx(t), "late"); err != nil {
 		t.Fatal(err)
 	}
 	p.send(cancelled)
@@ -298,7 +298,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	t.Parallel()
 	m, p, key := withOrders(t)
 	a := m.orderAudienceKey()
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,7 +317,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	// The order continues after agentd was killed, and must still run alone.
 	m.kill()
 	m.start()
-	if _, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err == nil ||
+	if _, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err == nil ||
 		!strings.Contains(err.Error(), "order upgrade needs exclusive use") {
 		t.Errorf("a session beside the order: %v", err)
 	}
@@ -325,7 +325,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 		t.Fatal(err)
 	}
 	m.waitFor("the end of the order", func() bool { return p.hasReceived("upgrade done 4") })
-	if _, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
+	if _, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
 		t.Error(err)
 	}
 }

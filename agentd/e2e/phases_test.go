@@ -266,7 +266,7 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 
 	c.send("touch began; until test -e go; do sleep 0.1; done", "true", "true", nil)
 	c.awaitFile("began")
-	if _, err := c.client().Update(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil ||
+	if _, err := c.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil ||
 		!strings.Contains(err.Error(), "a multi-phase order is still in progress") {
 		t.Errorf("the rollback returns %v", err)
 	}

@@ -177,7 +177,7 @@ func BenchmarkIdleCheckInBodies(b *testing.B) {
 	c, last, same := m.client(), nextCheckIns(b, p, 5)[4], 0
 	for b.Loop() {
 		time.Sleep(interval)
-		if _, err := c.Probe(b.Context()); err != nil {
+		if _, err := c.RunProbes(b.Context()); err != nil {
 			b.Fatal(err)
 		}
 

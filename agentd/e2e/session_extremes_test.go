@@ -63,7 +63,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			var out bytes.Buffer
-			_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
+			_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
 				agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
 			if err != nil || exit.Code != x.code || exit.HostGone || out.String() != x.out {
 				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
@@ -82,7 +82,7 @@ func TestUnreadInputIsLimited(t *testing.T) { // R34
 	done := make(chan error, 1)
 
 	go func() {
-		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo up; exec sleep 1000"}},
+		_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo up; exec sleep 1000"}},
 			agentclient.Attachment{Stdin: in, Stdout: firstOutput(held)})
 		if err == nil && exit.Signal != "KILL" {
 			err = fmt.Errorf("%+v", exit)
@@ -135,7 +135,7 @@ func TestKillEndsCommandThatIgnoresSignals(t *testing.T) { // R34
 	c := m.client()
 	up := make(firstOutput, 1)
 
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "trap '' TERM INT HUP QUIT; echo up; while :; do sleep 0.1; done"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "trap '' TERM INT HUP QUIT; echo up; while :; do sleep 0.1; done"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "setsid sleep 1000 & echo $!; exit 3"},
 	}, agentclient.Attachment{Stdout: &out})
 	if pid, perr := strconv.Atoi(strings.TrimSpace(out.String())); perr != nil {
@@ -191,7 +191,7 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 	m.start()
 	c := m.client()
 	const limit, size = 4 << 20, 200 << 20
-	s, err := c.Create(ctx(t), wire.SessionRequest{
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{
 		Argv:  []string{"head", "-c", fmt.Sprint(size), "/dev/zero"},
 		Spool: &wire.SpoolPolicy{LimitBytes: limit, Policy: wire.SpoolDropOldest},
 	})
@@ -226,7 +226,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"},
 		Dir:  m.root,
 	}, agentclient.Attachment{})
@@ -255,7 +255,7 @@ func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			_, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+			_, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 			switch f := fault.Of(err); {
 			case err == nil:
 				began.Add(1)
@@ -288,7 +288,7 @@ func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
 	}
 
 	m.waitFor("a free session", func() bool {
-		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
+		_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 		return err == nil && exit.Code == 0
 	})
 }

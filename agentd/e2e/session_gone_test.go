@@ -25,7 +25,7 @@ func (m *machine) startInWorkspace(t *testing.T) (*agentclient.Client, *wire.Wor
 		t.Fatal(err)
 	}
 
-	s, err := c.Create(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"sh", "-c", "echo work >file; exec sleep 1000"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"sh", "-c", "echo work >file; exec sleep 1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 	})
 
 	var out strings.Builder
-	if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}},
+	if _, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}},
 		agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "work\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "work\n" and no error`, exit, err, out.String())
 	}

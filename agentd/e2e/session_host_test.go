@@ -50,7 +50,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
-			s, err := c.Create(ctx(t), req)
+			s, err := c.CreateSession(ctx(t), req)
 			if f := fault.Of(err); f != nil && f.Code == wire.CodeCannotTell {
 				return // if identical requests overlap, the agent may tell a client to try again
 			}
@@ -62,7 +62,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 
 	wg.Wait()
 	var out bytes.Buffer
-	if _, exit, err := c.Run(ctx(t), req, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "output\n" {
+	if _, exit, err := c.RunSession(ctx(t), req, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "output\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "output\n" and no error`, exit, err, out.String())
 	}
 
@@ -71,7 +71,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 	}
 
 	for _, id := range []string{"../../etc", "s_", "s_UPPERCASE1", req.ID + "x"} {
-		_, err := c.Create(ctx(t), wire.SessionRequest{ID: id, Argv: []string{"true"}})
+		_, err := c.CreateSession(ctx(t), wire.SessionRequest{ID: id, Argv: []string{"true"}})
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeBadRequest {
 			t.Errorf("id %q: %v", id, err)
 		}
@@ -89,7 +89,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 	run := func() {
 		t.Helper()
 		var out bytes.Buffer
-		if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"echo", "hello"}},
+		if _, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"echo", "hello"}},
 			agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "hello\n" {
 			t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "hello\n" and no error`, exit, err, out.String())
 		}
@@ -121,7 +121,7 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 	var before string
 	for i := range 20 {
 		var out bytes.Buffer
-		id, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask; umask 777; echo to stderr >&2; exit " + strconv.Itoa(i)}},
+		id, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask; umask 777; echo to stderr >&2; exit " + strconv.Itoa(i)}},
 			agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != i || out.String() != "0022\n" && out.String() != "0077\n" && out.String() != "0002\n" {
 			t.Fatalf("Run: got exit %+v, error %v, output %q; want the session's own exit code and a usual umask", exit, err, out.String())

@@ -113,7 +113,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 
 	slices.Sort(got.kills)
 	got.kill = func() { m.kill(); m.start() }
-	s, err := m.client().Create(ctx, wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{streamEnv: fmt.Sprint(size)},
+	s, err := m.client().CreateSession(ctx, wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{streamEnv: fmt.Sprint(size)},
 		Spool: &wire.SpoolPolicy{Policy: wire.SpoolBlock}})
 	if err != nil {
 		t.Fatal(err)

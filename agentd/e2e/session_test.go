@@ -58,7 +58,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 			a.Stdin = strings.NewReader(x.stdin)
 		}
 
-		id, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: x.argv}, a)
+		id, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: x.argv}, a)
 		if err != nil {
 			t.Fatalf("%.80v: Run failed: %.200v", x.argv, err)
 		}
@@ -82,7 +82,7 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{WriterID: "w"})
 	first = frame.AppendData(first, frame.Stdin, 0, want)
 
-	s, err := m.client().Exec(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, FirstBytes: first})
+	s, err := m.client().StartSessionStream(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, FirstBytes: first})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 	m.start()
 	var out bytes.Buffer
 
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "env; pwd; umask; ls -l /proc/self/fd | wc -l"},
 		Env:  map[string]string{"ADDED": "yes=1"},
 		Dir:  "/usr",
@@ -157,7 +157,7 @@ func TestTildeInDirectoryIsHome(t *testing.T) {
 
 	for _, workspace := range []string{"", "task"} {
 		for _, dir := range []string{"~", "~/."} {
-			_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+			_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 				Argv:      []string{"sh", "-c", `[ . -ef "$HOME" ]`},
 				Dir:       dir,
 				Workspace: workspace,
@@ -174,11 +174,11 @@ func TestSessionWithTerminal(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+	_, exit, err := m.client().RunSession(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x"},
 		PTY:  &wire.PTY{Term: "xterm", Rows: 33, Cols: 77},
 	},
-		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), InitialSize: agentclient.Size{Rows: 33, Cols: 77}})
+		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), InitialSize: agentclient.TerminalSize{Rows: 33, Cols: 77}})
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v, output %q; want exit code 0 and no error", exit, err, out.String())
 	}
@@ -195,7 +195,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "sleep 1000 & wait"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "sleep 1000 & wait"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 	done, killed := make(chan error, 1), make(chan struct{})
 
 	go func() {
-		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"cat"}},
+		_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"cat"}},
 			agentclient.Attachment{Stdin: &slowReader{r: &in, hold: in.Len() / 4, until: killed}, Stdout: got, OnNotice: func(string) { notices++ }})
 		if err == nil && exit.Code != 0 {
 			err = fmt.Errorf("exit %+v", exit)
@@ -306,7 +306,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; exec sleep 1000"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; exec sleep 1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -330,7 +330,7 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -356,7 +356,7 @@ func TestMissingSessionHostIsReported(t *testing.T) { // R30
 		t.Fatal(err)
 	}
 
-	_, _, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
+	_, _, err := m.client().RunSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 	if f := fault.Of(err); f.Code != wire.CodeSessionUnusable {
 		t.Fatalf("err = %v", err)
 	}
@@ -374,7 +374,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	m, p, _ := installed(t)
 	m.start()
 	c := m.client()
-	before, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
+	before, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -384,7 +384,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	}
 
 	// A repeated request for an existing session succeeds and starts nothing.
-	if again, err := c.Create(ctx(t), wire.SessionRequest{ID: before.ID, Argv: []string{"true"}}); err != nil || again.ID != before.ID {
+	if again, err := c.CreateSession(ctx(t), wire.SessionRequest{ID: before.ID, Argv: []string{"true"}}); err != nil || again.ID != before.ID {
 		t.Fatalf("Create: got again %+v, error %v; want again.ID = %v and no error", again, err, before.ID)
 	}
 
@@ -394,7 +394,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	m.kill()
 	m.start()
 
-	_, err = c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
+	_, err = c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
 	if f := fault.Of(err); f.Code != wire.CodeDraining || f.ExitStatus != fault.Refused || f.Hint == "" {
 		t.Fatalf("err = %v", err)
 	}
@@ -402,7 +402,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	if _, err := c.Undrain(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
+	if _, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -419,13 +419,13 @@ func TestLargeEnvironment(t *testing.T) {
 
 	req := wire.SessionRequest{Argv: []string{"sh", "-c", `printf %s "${#LARGE0} ${#LARGE9}"`}, Env: env}
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), req, agentclient.Attachment{Stdout: &out})
+	_, exit, err := m.client().RunSession(ctx(t), req, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 0 || out.String() != "100000 100000" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "100000 100000" and no error`, exit, err, &out)
 	}
 
 	env["MORE"] = strings.Repeat("<", 100_000)
-	if _, err := m.client().Create(ctx(t), req); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Usage {
+	if _, err := m.client().CreateSession(ctx(t), req); fault.Of(err) == nil || fault.Of(err).ExitStatus != fault.Usage {
 		t.Errorf("environment of more than 1 MiB: %v", err)
 	}
 }
@@ -442,12 +442,12 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 		{Argv: []string{"true"}, Spool: &wire.SpoolPolicy{Policy: "forget"}}, {Argv: []string{"true"}, PTY: &wire.PTY{Term: "../x"}},
 		{Argv: []string{"true", strings.Repeat("x", 2<<20)}},
 	} {
-		if _, err := c.Create(ctx(t), req); fault.Of(err).ExitStatus != fault.Usage {
+		if _, err := c.CreateSession(ctx(t), req); fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%.60v: err = %v", req, err)
 		}
 	}
 
-	if _, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}, Workspace: "w"}); fault.Of(err).Code != wire.CodeWorkspaceMissing {
+	if _, err := c.CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"true"}, Workspace: "w"}); fault.Of(err).Code != wire.CodeWorkspaceMissing {
 		t.Errorf("err = %v", err)
 	}
 }
@@ -463,7 +463,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 	notices := 0
 	for range 40 {
 		var out counting
-		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "3000000", "/dev/zero"}},
+		_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "3000000", "/dev/zero"}},
 			agentclient.Attachment{Stdout: &out, OnNotice: func(string) { notices++ }})
 		if err != nil || exit.Code != 0 || out != 3_000_000 {
 			t.Fatalf("Run: got error %v, exit %+v, output %v; want exit code 0, output 3_000_000 and no error", err, exit, out)
@@ -487,7 +487,7 @@ func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 	for range 8 {
 		wg.Go(func() {
 			for range 40 {
-				_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"there is no such program"}},
+				_, exit, err := c.RunSession(ctx(t), wire.SessionRequest{Argv: []string{"there is no such program"}},
 					agentclient.Attachment{OnNotice: func(n string) { t.Error(n) }})
 				if err != nil || exit.Code != 127 {
 					t.Errorf("Run: got exit %+v, error %v; want exit code 127 and no error", exit, err)

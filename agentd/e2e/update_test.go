@@ -75,17 +75,17 @@ func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 	next := m.addVersion("a", "")
 	m.writeHeld(next)
 	for _, bad := range []string{"", "../v", strings.Repeat("A", 64), strings.Repeat("c", 64)} {
-		if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: bad}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeNoVersion {
+		if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: bad}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeNoVersion {
 			t.Errorf("an update to %q: %v", bad, err)
 		}
 	}
 
-	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
+	s, err := m.client().CreateSession(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: next}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: next}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update while a session runs: %v", err)
 	}
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
@@ -107,7 +107,7 @@ func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 	}
 	p.Unlock()
 
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: next}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: next}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -156,7 +156,7 @@ func TestUpdateWithoutCheckInIsRolledBack(t *testing.T) { // R4
 	}
 	p.Unlock()
 
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: mute, WithinS: 2}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: mute, WithinS: 2}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -186,7 +186,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 			req.WithinS = 1
 		}
 
-		if _, err := m.client().Update(ctx(t), req); err != nil {
+		if _, err := m.client().SwitchVersion(ctx(t), req); err != nil {
 			t.Fatal(err)
 		}
 
@@ -212,7 +212,7 @@ func TestUpdateMonitorEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
 	p.Await(t, "a check", isCheckIn)
 
 	id := m.addVersion("d", "#!/bin/sh\nexit 0\n")
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -51,7 +51,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 	exits := make(chan int, 2)
 	for range cap(exits) {
 		go func() {
-			id, exit, err := m.client().Run(ctx(t), req, agentclient.Attachment{})
+			id, exit, err := m.client().RunSession(ctx(t), req, agentclient.Attachment{})
 			if err != nil || id != req.ID {
 				t.Errorf("Run: got %q, error %v; want id %v and no error", id, err, req.ID)
 				exits <- -1
@@ -83,7 +83,7 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 	started, proceed := m.createBlockedWorkspace(t)
 	ended := make(chan error, 1)
 	go func() {
-		_, _, err := m.client().Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"true"}}, agentclient.Attachment{})
+		_, _, err := m.client().RunSession(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"true"}}, agentclient.Attachment{})
 		ended <- err
 	}()
 
@@ -92,7 +92,7 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
 	}
 
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil ||
+	if _, err := m.client().SwitchVersion(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil ||
 		fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update during the preparation: %v", err)
 	}
@@ -122,7 +122,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 		t.Fatal(err)
 	}
 
-	reader, err := c.Exec(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"head", "-c", "4194304", "/dev/zero"},
+	reader, err := c.StartSessionStream(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"head", "-c", "4194304", "/dev/zero"},
 		FirstBytes: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	defer reader.Close()
 
 	m.waitFor("the end", func() bool {
-		s, err := c.Session(ctx(t), reader.Session)
+		s, err := c.Session(ctx(t), reader.SessionID)
 		return err == nil && s.State == wire.SessionExited
 	})
 
@@ -148,7 +148,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 		t.Error(err)
 	}
 
-	if _, err := os.Lstat(m.data + "/sessions/" + reader.Session); !os.IsNotExist(err) {
+	if _, err := os.Lstat(m.data + "/sessions/" + reader.SessionID); !os.IsNotExist(err) {
 		t.Errorf("the session's output still exists after its workspace was removed: %v", err)
 	}
 }

@@ -59,9 +59,9 @@ type ApprovedMachine struct {
 
 // AwaitApproval asks for admission and waits until a person has decided or the request has
 // expired.
-func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (ApprovedMachine, error) {
+func AwaitApproval(ctx context.Context, p planeclient.Enroller, r Request) (ApprovedMachine, error) {
 	cred := secret.New("fm_")
-	request := planeclient.ApprovalRequest{Installation: r.InstallationID.Digest(), Credential: cred.Digest(), Report: r.MachineReport, OnNotice: r.Noticef}
+	request := planeclient.ApprovalRequest{InstallationDigest: r.InstallationID.Digest(), CredentialDigest: cred.Digest(), Report: r.MachineReport, OnNotice: r.Noticef}
 	code := join.NewCode()
 	if r.AudienceKey != (orderformat.AudienceKey{}) {
 		sealed, err := code.SealAudienceKey(r.AudienceKey)
@@ -80,8 +80,8 @@ func AwaitApproval(ctx context.Context, p planeclient.Approver, r Request) (Appr
 		r.ShowCode(a, shown)
 	}
 
-	got, err := planeclient.AwaitApproval(ctx, p, request)
-	if errors.Is(err, planeclient.ErrNoApprovals) {
+	got, err := planeclient.EnrollAndAwaitApproval(ctx, p, request)
+	if errors.Is(err, planeclient.ErrGateTokenRequired) {
 		return ApprovedMachine{}, errGateTokenRequired
 	}
 	if err != nil {

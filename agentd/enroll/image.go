@@ -26,7 +26,7 @@ var ErrKeysTaken = errors.New("the keys on this disk were already used to join")
 
 // ImagePlane is the part of planeclient.Client that an ImageEnrollment uses.
 type ImagePlane interface {
-	EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (wire.EnrollPollAnswer, error)
+	RequestImageEnrollment(ctx context.Context, credential secret.Text, r wire.ImageRequest) (wire.EnrollPollAnswer, error)
 }
 
 // Rotator is the part of plane.Client that an ImageEnrollment uses.
@@ -107,7 +107,7 @@ func (c ImageEnrollment) awaitApproval(ctx context.Context, asking secret.Text, 
 	}
 
 	for end := time.Now().Add(imageRequestTimeout); time.Now().Before(end); {
-		got, err = c.Plane.EnrollImage(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
+		got, err = c.Plane.RequestImageEnrollment(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
 		switch {
 		case err != nil:
 			return got, err

@@ -22,7 +22,7 @@ type approvingPlane struct {
 	after                  func(rotation int) error // its error replaces the answer
 }
 
-func (p *approvingPlane) EnrollImage(_ context.Context, asking secret.Text, _ wire.ImageRequest) (wire.EnrollPollAnswer, error) {
+func (p *approvingPlane) RequestImageEnrollment(_ context.Context, asking secret.Text, _ wire.ImageRequest) (wire.EnrollPollAnswer, error) {
 	if asking.Digest().Hex() != p.current {
 		return wire.EnrollPollAnswer{Status: wire.EnrollTaken}, nil
 	}

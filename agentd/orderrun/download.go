@@ -76,7 +76,7 @@ func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	if p.KeysToRecheck != nil {
-		source := proxy.Source{DataDir: string(p.KeysToRecheck.DataDir), ServiceSetting: route.Proxy}
+		source := proxy.SettingSource{DataDir: string(p.KeysToRecheck.DataDir), ServiceEnvSetting: route.Proxy}
 		route.CurrentProxy = source.Current
 	}
 

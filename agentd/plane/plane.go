@@ -95,7 +95,7 @@ func newTransport(p credential.PlaneConfig, via proxy.Setting) (*http.Transport,
 		}
 	}
 
-	return via.Apply(&http.Transport{
+	return via.ConfigureTransport(&http.Transport{
 		DialContext:            dial,
 		TLSClientConfig:        planecert.Config(p.URL, p.RootsPEM, roots),
 		TLSHandshakeTimeout:    connectTimeout,
@@ -527,8 +527,8 @@ func (c *Client) explainError(err error) error {
 
 func wrongCertificateError(problem string, cause error) error {
 	text := "the server is not the plane: its certificate " + problem
-	if cert := planecert.RejectedCertificate(cause); cert != nil && !planecert.IsFromPlane(cert) {
-		text += " (issuer: " + planecert.IssuerName(cert) + "); " + planecert.InspectionHint
+	if cert := planecert.RejectedCertificate(cause); cert != nil && !planecert.HasPlaneIssuerName(cert) {
+		text += " (issuer: " + planecert.IssuerName(cert) + "); " + planecert.TLSInspectionHint
 	}
 	return newNetworkError(text, cause)
 }

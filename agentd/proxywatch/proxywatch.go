@@ -96,7 +96,7 @@ func (w *Watcher) Run(ctx context.Context) {
 
 // testAndFailOver reports whether another test is needed.
 func (w *Watcher) testAndFailOver(ctx context.Context) (again bool) {
-	next, err := proxy.LoadNext(w.DataDir)
+	next, err := proxy.LoadFallback(w.DataDir)
 	if err != nil {
 		w.Log.Warn("the next proxy setting is ignored", "error", err)
 	}
@@ -125,7 +125,7 @@ func (w *Watcher) testAndFailOver(ctx context.Context) (again bool) {
 func (w *Watcher) adoptNextIfReachable(ctx context.Context, next proxy.Setting) bool {
 	err := w.ReachPlane(ctx, next)
 	if err == nil {
-		err = next.AdoptNext(w.DataDir)
+		err = next.PromoteFallback(w.DataDir)
 	}
 	if err != nil {
 		w.Log.Warn("cannot switch to the next proxy setting", "error", err)

@@ -18,7 +18,7 @@ import (
 
 // status returns the error for a proxy's response to CONNECT.
 func status(code int) error {
-	transport := proxy.Setting{URL: secret.FromString("http://127.0.0.1:1")}.Apply(new(http.Transport), "")
+	transport := proxy.Setting{URL: secret.FromString("http://127.0.0.1:1")}.ConfigureTransport(new(http.Transport), "")
 	return proxy.AsProxyError(transport.OnProxyConnectResponse(context.Background(), nil, nil, &http.Response{StatusCode: code}))
 }
 
@@ -67,7 +67,7 @@ func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
 				w.Init()
 
 				if !c.noNext {
-					if err := (proxy.Setting{IsExplicit: true}).StoreNext(w.DataDir); err != nil {
+					if err := (proxy.Setting{IsExplicit: true}).StoreFallback(w.DataDir); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -11,7 +11,7 @@ import (
 // proxyChooser chooses the proxy for each of a relay's connections to the depot. A stored setting is never bypassed. The service's
 // HTTPS_PROXY may be a system-wide default that cannot reach the depot, so a relay uses it only if it cannot connect directly.
 type proxyChooser struct {
-	source          proxy.Source
+	source          proxy.SettingSource
 	lastNeededProxy bool // the last connection needed the service's proxy
 }
 

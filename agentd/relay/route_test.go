@@ -27,7 +27,7 @@ func TestRoutesOfTwoConnections(t *testing.T) {
 		{"the proxy is turned off", via, &proxy.Setting{IsExplicit: true}, "proxy", "direct direct"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := proxyChooser{source: proxy.Source{DataDir: t.TempDir(), ServiceSetting: c.service}}
+			r := proxyChooser{source: proxy.SettingSource{DataDir: t.TempDir(), ServiceEnvSetting: c.service}}
 			if c.stored != nil {
 				if err := c.stored.Store(r.source.DataDir); err != nil {
 					t.Fatal(err)

@@ -284,7 +284,7 @@ func (m *typingRun) openWindow() *typingWindow {
 		close(w.keys)
 	}
 
-	keyboard := &agentclient.Keyboard{OnDiscardStart: w.notice, OnDiscardEnd: func() {}, OnRecovered: func() {}}
+	keyboard := &agentclient.Keyboard{OnDiscardStart: w.notice, OnDiscardEnd: func() {}, OnConnRecovered: func() {}}
 	if m.AwaitsRelay {
 		keyboard.DiscardTypeahead = w.drain
 	}
@@ -292,7 +292,7 @@ func (m *typingRun) openWindow() *typingWindow {
 	m.wg.Go(func() {
 		client := agentclient.New(m)
 		defer client.Close()
-		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, IsWatchedByUser: true, ReconnectTimeout: agentclient.Forever})
+		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, IsWatchedByUser: true, ReconnectTimeout: agentclient.ReconnectForever})
 	})
 
 	return w

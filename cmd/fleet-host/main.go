@@ -27,5 +27,5 @@ func main() {
 		widen.Stop()
 		maxprocs.UseOne()
 	}
-	os.Exit(cli.Main(os.Args, std, installenv.Build{Version: version, ArtifactSigner: artifactSigner}))
+	os.Exit(cli.Main(os.Args, std, installenv.Build{Version: version, ArtifactSignerKey: artifactSigner}))
 }

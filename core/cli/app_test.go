@@ -105,7 +105,7 @@ func printed(line string) (string, int) {
 }
 
 func TestShortHelpExplainsEachUsualFlagOnOneLine(t *testing.T) {
-	for name, flags := range usualFlags {
+	for name, flags := range shortHelpFlags {
 		page, _ := printed(name + " -h")
 		for _, f := range flags {
 			if !regexp.MustCompile(`-` + f.Name + `\b.*  ` + regexp.QuoteMeta(f.Text) + `\n`).MatchString(page) {

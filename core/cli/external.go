@@ -33,7 +33,7 @@ func externalCommands(path string) (found []*command.Command) {
 		entries, _ := os.ReadDir(dir) // PATH often names directories that do not exist
 		for _, e := range entries {
 			name, ok := strings.CutPrefix(e.Name(), "fleet-")
-			if !ok || !isExternalName(name) || slices.ContainsFunc(found, func(c *command.Command) bool { return c.Name == name }) {
+			if !ok || !isAllowedExternalName(name) || slices.ContainsFunc(found, func(c *command.Command) bool { return c.Name == name }) {
 				continue
 			}
 			if program, err := exec.LookPath(filepath.Join(dir, e.Name())); err == nil {
@@ -46,9 +46,9 @@ func externalCommands(path string) (found []*command.Command) {
 	return found
 }
 
-// isExternalName reports whether fleet-NAME may be used as a command. It excludes fleet's own helper programs
+// isAllowedExternalName reports whether fleet-NAME may be used as a command. It excludes fleet's own helper programs
 // and plugins.
-func isExternalName(name string) bool {
+func isAllowedExternalName(name string) bool {
 	kind, _, plugin := strings.Cut(name, "-")
 	return wire.CheckName(name) == nil && !slices.Contains([]string{"front", "host", "plugins"}, name) &&
 		!(plugin && slices.Contains([]string{"transport", "service", "probe"}, kind))
@@ -94,7 +94,7 @@ func externalEnviron(c *factory.Call) ([]string, error) {
 func completeExternal(ctx context.Context, call *command.Call, name string, words []string) (found []command.Candidate) {
 	c := factory.CallOf(call)
 	env, err := externalEnviron(c)
-	if err != nil || !isExternalName(name) {
+	if err != nil || !isAllowedExternalName(name) {
 		return nil
 	}
 

@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// sections lists the commands in the order in which fleet help all shows them.
-var sections = []struct {
+// helpSections lists the commands in the order in which fleet help all shows them.
+var helpSections = []struct {
 	heading  string
 	commands []string
 }{
@@ -35,7 +35,7 @@ var basicCommands = []string{
 // last.
 func sortIntoSections(commands []*command.Command) []*command.Command {
 	var arranged []*command.Command
-	for _, section := range sections {
+	for _, section := range helpSections {
 		for _, name := range section.commands {
 			i := slices.IndexFunc(commands, func(c *command.Command) bool { return c.Name == name })
 			cmd := commands[i]

@@ -62,7 +62,7 @@ Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME 
   - An install fails if the agent would not survive a logout.`},
 	helpcodes.CodeTopic(),
 	helpcodes.SchemaTopic(),
-	{Name: "selectors", Summary: "how to name one machine, or select many", IndexRows: selectorFlags, Text: `
+	{Name: "selectors", Summary: "how to name one machine, or select many", IndexRows: selectorFlagIndex, Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines match,
 the command fails and lists them. delete, uninstall and host unlink cannot be undone, so they do
 not accept prefixes. A prefix never ends in the middle of a number, so db1 does not match db10.
@@ -125,12 +125,12 @@ queued at the plane. All other commands stop.`},
 	agent.UpdatesTopic,
 }
 
-func selectorFlags() [][2]string { return fanout.FilterFlags()[1:].HelpRows() }
+func selectorFlagIndex() [][2]string { return fanout.FilterFlags()[1:].HelpRows() }
 
 // environmentTopic returns the topic fleet help environment. It builds the lists of settings and variables from the
 // code that reads them, so that they cannot go out of date.
 func environmentTopic(app *command.App) command.Topic {
-	variables := func() [][2]string { return app.EnvVariableRows(otherVariables) }
+	variables := func() [][2]string { return app.EnvVariableRows(nonFlagEnvVars) }
 	return command.Topic{Name: "environment", Summary: "configuration, variables and files", IndexRows: variables, Text: `
 A flag overrides its variable, which overrides $XDG_CONFIG_HOME/fleet/config.toml, which
 overrides /etc/fleet/config.toml. These files accept the keys ` + strings.Join(localstate.SettingKeys(), ", ") + `.
@@ -141,8 +141,8 @@ $XDG_RUNTIME_DIR/fleet, /run/user/UID/fleet or /tmp/fleet-UID. $XDG_CACHE_HOME/f
 your SSH configuration and can be deleted.`}
 }
 
-// otherVariables documents the environment variables that do not simply set a flag.
-var otherVariables = [][2]string{
+// nonFlagEnvVars documents the environment variables that do not simply set a flag.
+var nonFlagEnvVars = [][2]string{
 	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
 	{factory.InviteVariable, "a job's invitation, as a path or as the file's contents"},
 	{"FLEET_PLUGIN_DIR", "the first directory to search for plugins"},

@@ -2,8 +2,8 @@ package cli
 
 import "fleet.example/fleet/core/command"
 
-// usualFlags lists the flags that the short help (-h) shows, for common commands that have many flags.
-var usualFlags = map[string][]command.BriefHelpFlag{
+// shortHelpFlags lists the flags that the short help (-h) shows, for common commands that have many flags.
+var shortHelpFlags = map[string][]command.BriefHelpFlag{
 	"run": {
 		{Name: "l", Text: "select machines by label, such as env=prod"},
 		{Name: "all", Text: "select every machine"},

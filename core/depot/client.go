@@ -106,7 +106,7 @@ func (r *Refusal) Error() string {
 // Route says how a computer or a machine reaches a depot.
 type Route struct {
 	Proxy      proxy.Setting
-	ProxyRoots string // see proxy.Setting.Apply
+	ProxyRoots string // see proxy.Setting.ConfigureTransport
 	// CurrentProxy, unless it is nil, replaces Proxy. It is called for each connection, so a retry uses a repaired setting.
 	CurrentProxy func() proxy.Setting
 	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
@@ -169,10 +169,10 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	history := cmp.Or(route.PortHistory, new(PortHistory))
 	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
 	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
-		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots), skipsPlanePort: hasSecondPort}
+		return &Client{url: url, pin: pin, transport: route.Proxy.ConfigureTransport(transport, route.ProxyRoots), skipsPlanePort: hasSecondPort}
 	}
 
-	ports := &portDialer{dialTCP: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
+	ports := &portDialer{dialTCP: route.Proxy.TunnelDialer(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
 	return &Client{url: url, pin: pin, transport: transport, portDialer: ports}
 }
@@ -181,7 +181,7 @@ func (r Route) throughCurrentProxy(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout+defaultIdleTimeout)
 		defer cancel()
-		return r.CurrentProxy().Tunnel(dial, r.ProxyRoots)(ctx, network, address)
+		return r.CurrentProxy().TunnelDialer(dial, r.ProxyRoots)(ctx, network, address)
 	}
 }
 

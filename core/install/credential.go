@@ -37,7 +37,7 @@ func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, strin
 	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
 data=$1 version=$2
 shift 2
-export ` + proxy.InstallingVariable + `=1
+export ` + proxy.InstallingEnvVar + `=1
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 
 	res, err := op.inst.Remote.RunScript(ctx, withSecret(script, in))

@@ -171,7 +171,7 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 	selfSigned(t, dir, "pages.example.org", 60*day)
 	const pages = "https://pages.example.org"
 	p := newPlane(t, "--pages-url", pages, "--pages-tls-cert", filepath.Join(dir, "cert"), "--pages-tls-key", filepath.Join(dir, "key"))
-	link, err := p.owner().WebLink(t.Context()) // this client trusts only the plane's root
+	link, err := p.owner().CreateSignInLink(t.Context()) // this client trusts only the plane's root
 	if err != nil || link.PagesURL != pages {
 		t.Fatalf("got %+v, %v", link.PagesURL, err)
 	}

@@ -47,7 +47,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if m, err = owner.Rename(ctx, b.id, "web-1"); err != nil || m.Name != "web-1" {
 		t.Fatalf(`Rename(b.id, "web-1"): got %+v, error %v; want Name = "web-1" and no error`, m, err)
 	}
-	if _, err = owner.Label(ctx, b.id, wire.LabelRequest{Set: map[string]string{"env": "prod"}}); err != nil {
+	if _, err = owner.UpdateLabels(ctx, b.id, wire.LabelRequest{Set: map[string]string{"env": "prod"}}); err != nil {
 		t.Fatal(err)
 	}
 	for sel, n := range map[string]int{"": 1, "env=prod": 1, "env!=prod": 0, "env=prod,zone!=a": 1, "zone=a": 0} {
@@ -92,7 +92,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	}
 
 	_, err = owner.Machine(ctx, b.id)
-	var gone *planeclient.DeletedError
+	var gone *planeclient.MachineDeletedError
 	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.LastPresented == nil {
 		t.Fatalf("deleted machine: got %v, want a record of dana's deletion and its last request", err)
 	}

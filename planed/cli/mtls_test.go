@@ -166,7 +166,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 
 	// The thief is also refused while a request to rotate is open.
 	for _, kind := range []string{"", wire.KindMTLS, wire.KindBearer} {
-		if _, err := c.AskToRotate(t.Context(), m.id, 0, kind); err != nil {
+		if _, err := c.RequestCredentialRotation(t.Context(), m.id, 0, kind); err != nil {
 			t.Fatal(err)
 		}
 		if status, _, _ := m.post(wire.PathCheckIn, m.secret, dialIfRunning); status != http.StatusUnauthorized {
@@ -211,7 +211,7 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
-	if _, err := c.AskToRotate(t.Context(), m.id, 0, wire.KindBearer); err != nil {
+	if _, err := c.RequestCredentialRotation(t.Context(), m.id, 0, wire.KindBearer); err != nil {
 		t.Fatal(err)
 	}
 
@@ -257,7 +257,7 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	}
 
 	// Move the machine to mutual TLS again, with another key.
-	if _, err := c.AskToRotate(t.Context(), m.id, 0, wire.KindMTLS); err != nil {
+	if _, err := c.RequestCredentialRotation(t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		t.Fatal(err)
 	}
 	if status, body := m.certify(ecKey(t), nil); status != http.StatusOK {
@@ -535,7 +535,7 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 	b := p.newBox()
 	b.admit(c, "box")
 	b.mustCheckIn(dialIfRunning)
-	if _, err := c.AskToRotate(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
+	if _, err := c.RequestCredentialRotation(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
 		t.Errorf(`AskToRotate(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
 	}
 

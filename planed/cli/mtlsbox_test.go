@@ -50,7 +50,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	m := &mtlsBox{box: p.newBox(), mtls: mtls, key: ecKey(p.t)}
 	m.admit(c, name)
 	m.mustCheckIn(dialIfRunning)
-	if _, err := c.AskToRotate(p.t.Context(), m.id, 0, wire.KindMTLS); err != nil {
+	if _, err := c.RequestCredentialRotation(p.t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		p.t.Fatal(err)
 	}
 

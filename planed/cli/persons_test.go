@@ -107,7 +107,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 		t.Fatalf("login(key, zoe): got %+v, want a message that names mo and a hint to remove the key", f)
 	}
 
-	if _, err := dana.RemoveKey(t.Context(), "mo", fingerprint); err != nil {
+	if _, err := dana.RemovePersonKey(t.Context(), "mo", fingerprint); err != nil {
 		t.Fatal(err)
 	}
 

@@ -118,7 +118,7 @@ func newPlane(t *testing.T, flags ...string) *plane {
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), flags...)
 	p.start()
 	var err error
-	if p.roots, err = planeclient.VerifyPin(t.Context(), p.url, p.pin); err != nil {
+	if p.roots, err = planeclient.FetchPinnedRoot(t.Context(), p.url, p.pin); err != nil {
 		t.Fatal(err)
 	}
 	return p

@@ -35,7 +35,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 
-	l, err := owner.WebLink(t.Context())
+	l, err := owner.CreateSignInLink(t.Context())
 	if err != nil || !strings.HasPrefix(l.URL, p.url+wire.PathSignInPage+"?link=fl_") {
 		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.URL, err)
 	}

@@ -32,7 +32,7 @@ func each(ctx context.Context, n, parallel int, f func(i int) error) error {
 func (r *run) rotate(ctx context.Context, n int, kind string) error {
 	return each(ctx, n, 16, func(i int) error {
 		return swarm.Retry(ctx, func() error {
-			_, err := r.client.AskToRotate(ctx, r.id(i*r.machines/n), 0, kind)
+			_, err := r.client.RequestCredentialRotation(ctx, r.id(i*r.machines/n), 0, kind)
 			return err
 		})
 	})
@@ -96,7 +96,7 @@ func (r *run) give(ctx context.Context, task string) error {
 	return r.command(ctx, func(c *planeclient.Client) error {
 		ctx := context.WithoutCancel(ctx) // always wait for the answer, so that every accepted order is recorded
 		if task != orderTask {
-			_, err := c.QueueRequest(ctx, id, task)
+			_, err := c.QueueMachineRequest(ctx, id, task)
 			return err
 		}
 		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), ContentDigest: secret.New("").Digest().Hex(),

@@ -188,7 +188,7 @@ func (a *onHost) Dial(ctx context.Context) (net.Conn, error) {
 
 func (a *onHost) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, agentpath.MintSocket) }
-	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
+	minted, err := mint.RequestToken(ctx, dial, wire.TokenMint{})
 	return secret.FromString(minted.Token), err
 }
 
@@ -228,7 +228,7 @@ func (a *onHost) starts(ctx context.Context) error {
 			}
 
 			running = append(running, s)
-			pid, err := a.host(s.Session)
+			pid, err := a.host(s.SessionID)
 			if err != nil {
 				return err
 			}
@@ -325,7 +325,7 @@ func (a *onHost) start(ctx context.Context, argv []string) (s *agentclient.Strea
 	}
 
 	began := time.Now()
-	if s, err = a.client.Exec(ctx, req); err != nil {
+	if s, err = a.client.StartSessionStream(ctx, req); err != nil {
 		return nil, 0, 0, err
 	}
 
@@ -372,7 +372,7 @@ func (a *onHost) host(session string) (string, error) {
 type memory struct{ resident, anonymous, share []int }
 
 func (m *memory) add(a *onHost, s *agentclient.Stream) error {
-	pid, err := a.host(s.Session)
+	pid, err := a.host(s.SessionID)
 	if err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func askKind(t *testing.T, client *planeclient.Client, s *Swarm, kind string) {
 
 	for _, m := range s.Machines {
 		g.Go(func() error {
-			_, err := client.AskToRotate(t.Context(), m.ID, 0, kind)
+			_, err := client.RequestCredentialRotation(t.Context(), m.ID, 0, kind)
 			return err
 		})
 	}

@@ -139,7 +139,7 @@ func (r *rollout) poll(what string, f func() error) {
 func (r *rollout) awaitPresent(n int) {
 	r.Helper()
 	r.poll("the machines", func() error {
-		present, err := r.client.NamesAndIDs(r.Context(), wire.MachineFilter{Presence: wire.Present})
+		present, err := r.client.MachineNamesAndIDs(r.Context(), wire.MachineFilter{Presence: wire.Present})
 		if err == nil && len(present) != n {
 			err = fmt.Errorf("%d are present, not %d", len(present), n)
 		}

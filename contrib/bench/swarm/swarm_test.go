@@ -167,7 +167,7 @@ func ask(ctx context.Context, t *testing.T, p *Plane, s *Swarm, asked []int64) {
 				// Count the request even if its response is lost, because the plane has
 				// possibly recorded it.
 				asked[i]++
-				client.AskToRotate(ctx, m.ID, 0, "")
+				client.RequestCredentialRotation(ctx, m.ID, 0, "")
 			}
 			return nil
 		})

@@ -96,14 +96,14 @@ func TestShapesMatchGoTypes(t *testing.T) {
 	documents := documentsInSource(t)
 	s := &shaper{t: t}
 	for _, schema := range helpcodes.Schemas() {
-		if schema.AboutMachine {
+		if schema.HasMachineRef {
 			s.aboutMachine = append(s.aboutMachine, documents[schema.Name]...)
 		}
 	}
 
 	var lines []string
 	for _, schema := range helpcodes.Schemas() {
-		var shape *helpcodes.Shape
+		var shape *helpcodes.JSONSchema
 		for _, document := range documents[schema.Name] {
 			shape = union(shape, s.of(document, true))
 		}
@@ -114,10 +114,10 @@ func TestShapesMatchGoTypes(t *testing.T) {
 		}
 
 		if shape.Properties == nil { // the document is a map
-			shape.Properties = map[string]*helpcodes.Shape{}
+			shape.Properties = map[string]*helpcodes.JSONSchema{}
 		}
 
-		shape.Properties["schema"] = &helpcodes.Shape{Const: schema.Name}
+		shape.Properties["schema"] = &helpcodes.JSONSchema{Const: schema.Name}
 		shape.Required = slices.DeleteFunc(shape.Required, func(name string) bool { return name == "schema" }) // the items of a list lack it
 		text, err := json.Marshal(shape)
 		if err != nil {

@@ -20,20 +20,20 @@ type shaper struct {
 	open         []types.Type // the types whose shapes are being made
 }
 
-func shapeOf(kinds ...string) *helpcodes.Shape { return &helpcodes.Shape{Types: kinds} }
+func shapeOf(kinds ...string) *helpcodes.JSONSchema { return &helpcodes.JSONSchema{Types: kinds} }
 
-func base64Shape() *helpcodes.Shape {
-	return &helpcodes.Shape{Types: []string{"string"}, Encoding: "base64"}
+func base64Shape() *helpcodes.JSONSchema {
+	return &helpcodes.JSONSchema{Types: []string{"string"}, Encoding: "base64"}
 }
 
 // ownEncoding returns the shape of a type that encodes itself, or nil for another type.
-func (s *shaper) ownEncoding(t types.Type) *helpcodes.Shape {
+func (s *shaper) ownEncoding(t types.Type) *helpcodes.JSONSchema {
 	has := func(method string) bool { return types.NewMethodSet(types.NewPointer(t)).Lookup(nil, method) != nil }
 	switch name := types.TypeString(types.Unalias(t), (*types.Package).Name); {
 	case slices.Contains([]string{"time.Time", "wire.Time", "wire.HashedTime"}, name):
-		return &helpcodes.Shape{Types: []string{"string"}, Format: "date-time"}
+		return &helpcodes.JSONSchema{Types: []string{"string"}, Format: "date-time"}
 	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "orderspec.FileName"}, name):
-		return &helpcodes.Shape{Types: []string{"string", "object"}, Properties: map[string]*helpcodes.Shape{"b64": base64Shape()}}
+		return &helpcodes.JSONSchema{Types: []string{"string", "object"}, Properties: map[string]*helpcodes.JSONSchema{"b64": base64Shape()}}
 	case name == "json.RawMessage":
 		return shapeOf()
 	case name == "wire.TimeText", has("MarshalText"):
@@ -46,12 +46,12 @@ func (s *shaper) ownEncoding(t types.Type) *helpcodes.Shape {
 }
 
 // of returns the shape of a value. "omitted" means that nil is left out, and so never appears as null.
-func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
+func (s *shaper) of(t types.Type, omitted bool) *helpcodes.JSONSchema {
 	if own := s.ownEncoding(t); own != nil {
 		return own
 	}
 
-	var shape *helpcodes.Shape
+	var shape *helpcodes.JSONSchema
 	switch u := t.Underlying().(type) {
 	case *types.Basic:
 		kinds := map[types.BasicInfo]string{types.IsBoolean: "boolean", types.IsInteger: "integer", types.IsFloat: "number", types.IsString: "string"}
@@ -59,13 +59,13 @@ func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
 	case *types.Struct:
 		return s.ofStruct(t)
 	case *types.Array:
-		return &helpcodes.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+		return &helpcodes.JSONSchema{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
 	case *types.Pointer:
 		shape = s.of(u.Elem(), true)
 	case *types.Map:
-		shape = &helpcodes.Shape{Types: []string{"object"}, Values: s.of(u.Elem(), false)}
+		shape = &helpcodes.JSONSchema{Types: []string{"object"}, AdditionalProperties: s.of(u.Elem(), false)}
 	case *types.Slice:
-		shape = &helpcodes.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+		shape = &helpcodes.JSONSchema{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
 		if types.Identical(u.Elem(), types.Typ[types.Byte]) {
 			shape = base64Shape()
 		}
@@ -80,7 +80,7 @@ func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
 	return shape
 }
 
-func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
+func (s *shaper) ofStruct(t types.Type) *helpcodes.JSONSchema {
 	shape := shapeOf("object")
 	if slices.Contains(s.open, t) {
 		return shape // the type contains itself
@@ -89,7 +89,7 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
 	s.open = append(s.open, t)
 	defer func() { s.open = s.open[:len(s.open)-1] }()
 
-	shape.Properties = map[string]*helpcodes.Shape{}
+	shape.Properties = map[string]*helpcodes.JSONSchema{}
 	if slices.Contains(s.aboutMachine, t) {
 		shape.Properties["machine_id"] = shapeOf("string")
 		shape.Properties["machine_name"] = shapeOf("string")
@@ -117,7 +117,7 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
 	return shape
 }
 
-func (s *shaper) embed(outer *helpcodes.Shape, t types.Type) {
+func (s *shaper) embed(outer *helpcodes.JSONSchema, t types.Type) {
 	inner := s.of(t, true)
 	for name, field := range inner.Properties {
 		outer.Properties[name] = cmp.Or(outer.Properties[name], field)
@@ -128,7 +128,7 @@ func (s *shaper) embed(outer *helpcodes.Shape, t types.Type) {
 }
 
 // union changes a so that it also accepts the values of b, and returns it. Either can be nil.
-func union(a, b *helpcodes.Shape) *helpcodes.Shape {
+func union(a, b *helpcodes.JSONSchema) *helpcodes.JSONSchema {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}
@@ -149,6 +149,6 @@ func union(a, b *helpcodes.Shape) *helpcodes.Shape {
 	}
 
 	a.Items = union(a.Items, b.Items)
-	a.Values = union(a.Values, b.Values)
+	a.AdditionalProperties = union(a.AdditionalProperties, b.AdditionalProperties)
 	return a
 }

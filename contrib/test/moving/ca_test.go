@@ -34,7 +34,7 @@ func (w *world) newRoot() (pin string) {
 
 	w.plane.cmd.Process.Signal(syscall.SIGHUP)
 	w.poll("the plane to present the new root", func() error {
-		_, err := planeclient.VerifyPin(w.t.Context(), w.url, doc.Root.Pin)
+		_, err := planeclient.FetchPinnedRoot(w.t.Context(), w.url, doc.Root.Pin)
 		return err
 	})
 
@@ -179,7 +179,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 
 	w.plane.end(syscall.SIGTERM)
 	w.serve()
-	if _, err := planeclient.VerifyPin(t.Context(), w.url, w.pin); err == nil {
+	if _, err := planeclient.FetchPinnedRoot(t.Context(), w.url, w.pin); err == nil {
 		t.Error("the old root still verifies the plane")
 	}
 

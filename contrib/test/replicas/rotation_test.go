@@ -148,7 +148,7 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.ok(json.Unmarshal([]byte(w.must("planed", "ca", "new-root", "--data", w.b.dir, "--json")), &made))
 	w.b.process.Signal(syscall.SIGHUP)
 	presents := func(r *replica, pin string) bool {
-		_, err := planeclient.VerifyPin(t.Context(), r.url, pin)
+		_, err := planeclient.FetchPinnedRoot(t.Context(), r.url, pin)
 		return err == nil
 	}
 	w.await("a to present the new root", func() bool { return presents(w.a, made.Root.Pin) })

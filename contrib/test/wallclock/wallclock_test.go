@@ -290,7 +290,7 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 
 			next := filepath.Join(w.data, "credential.next")
 			for i, by := range []time.Duration{off, -off, off / 2} {
-				if _, err := w.person.QueueRequest(t.Context(), w.id, "rotate"); err != nil {
+				if _, err := w.person.QueueMachineRequest(t.Context(), w.id, "rotate"); err != nil {
 					t.Fatal(err)
 				}
 
@@ -399,7 +399,7 @@ func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
 			w.row("a present machine that reports the difference", func(m wire.Machine) bool {
 				return m.Presence == wire.Present && slices.ContainsFunc(m.Readiness.Blockers, skewed)
 			})
-			if _, err := w.person.QueueRequest(t.Context(), w.id, "rotate"); err != nil {
+			if _, err := w.person.QueueMachineRequest(t.Context(), w.id, "rotate"); err != nil {
 				t.Fatal(err)
 			}
 

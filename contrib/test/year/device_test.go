@@ -213,7 +213,7 @@ func (d *device) useAdmission(ctx context.Context, client *plane.Client, request
 }
 
 func (d *device) askForApproval(ctx context.Context, client *plane.Client, request join.Request) (*wire.Credential, error) {
-	asker, err := planeclient.New(planeclient.Options{URL: planeURL, RootsPEM: d.image.plane.RootsPEM, Joining: true})
+	asker, err := planeclient.New(planeclient.Options{URL: planeURL, RootsPEM: d.image.plane.RootsPEM, IsJoiningMachine: true})
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (w *world) play(e event) {
 // older than the team.
 func (w *world) begin() {
 	key, _ := w.newKey()
-	w.build = installenv.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
+	w.build = installenv.Build{Version: programVersion, ArtifactSignerKey: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
 	unused := []byte("no device runs this")
 	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, OutDir: filepath.Join(w.dir, "artifacts"),
 		Links: map[string]string{artifact.Probes: artifact.Plugins},

@@ -113,7 +113,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	defer end()
 
 	exit := make(chan int, 1)
-	running.Go(func() { exit <- cli.App(std.Getenv, w.build).MainContext(ctx, overview.DefaultToGreeting(args), std) })
+	running.Go(func() { exit <- cli.App(std.Getenv, w.build).MainContext(ctx, overview.DefaultToOverview(args), std) })
 	select {
 	case r.exit = <-exit:
 	case <-link.stalled:

@@ -11,7 +11,7 @@ import (
 
 // Commands returns the commands of this package.
 func Commands(b installenv.Build, via reach.Reach) []*command.Command {
-	return append(relay.Commands(via, relayCommands),
+	return append(relay.WrapCommands(via, relayCapableCommands),
 		probeCommand(via),
 		proxyCommand(b),
 		restartCommand(via),
@@ -22,7 +22,7 @@ func Commands(b installenv.Build, via reach.Reach) []*command.Command {
 	)
 }
 
-// relayCommands returns the commands that also work over a relayed connection.
-func relayCommands(via reach.Reach) []*command.Command {
+// relayCapableCommands returns the commands that also work over a relayed connection.
+func relayCapableCommands(via reach.Reach) []*command.Command {
 	return []*command.Command{checksCommand(via), drainCommand(via), undrainCommand(via)}
 }

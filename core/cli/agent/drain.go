@@ -15,9 +15,9 @@ import (
 )
 
 type drainOptions struct {
-	wait       bool
-	timeout    time.Duration
-	timeoutSet bool
+	wait        bool
+	waitTimeout time.Duration
+	timeoutSet  bool
 }
 
 var drainSpec = fanout.CommandSpec{DryRunVerb: "drain", NeedsSSHLink: true}
@@ -38,7 +38,7 @@ draining.`,
 		MaxArgs: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
-			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").TrackSet(&opts.timeoutSet),
+			command.Duration(&opts.waitTimeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").TrackSet(&opts.timeoutSet),
 		).With(drainSpec.Flags()...),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runDrain(ctx, c, via, opts) }),
 	}
@@ -48,7 +48,7 @@ func runDrain(ctx context.Context, c *factory.Call, via reach.Reach, opts drainO
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
-	return changeState(ctx, c, via, drainSpec, opts.drainAgent)
+	return changeStateOfSelected(ctx, c, via, drainSpec, opts.drainAgent)
 }
 
 func (opts *drainOptions) drainAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
@@ -56,7 +56,7 @@ func (opts *drainOptions) drainAgent(ctx context.Context, agent *reach.Agent) (*
 	if err != nil || !opts.wait {
 		return status, err
 	}
-	return awaitIdle(ctx, agent.Client, opts.timeout)
+	return awaitIdle(ctx, agent.Client, opts.waitTimeout)
 }
 
 // awaitIdle waits until nothing runs on the machine. A limit of 0 means no limit.

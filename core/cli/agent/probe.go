@@ -78,7 +78,7 @@ func probeOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 		defer cancel()
 	}
 
-	status, err := agent.Probe(ctx)
+	status, err := agent.RunProbes(ctx)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			err = fault.New(fault.NotYet, "not_yet", "%s did not respond within %v", one.DisplayName(), limit)
@@ -106,7 +106,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.MachineCall, limit time.
 		return fanout.Outcome{}, err
 	}
 
-	latest, err := plane.QueueRequest(ctx, one.ID, wire.RequestProbe)
+	latest, err := plane.QueueMachineRequest(ctx, one.ID, wire.RequestProbe)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}

@@ -47,24 +47,24 @@ func runProxyShow(ctx context.Context, e *installenv.Env, c *factory.Call) error
 	if err != nil {
 		return err
 	}
-	installer, err := e.LinkInstaller()
+	installer, err := e.InstallerWithoutLogin()
 	if err != nil {
 		return err
 	}
-	return new(agentmaint.Options).Run(ctx, c, sel, proxyCall{installer: installer, args: []string{"proxy", "show"}})
+	return new(agentmaint.Options).RunChange(ctx, c, sel, proxyCall{installer: installer, agentdArgs: []string{"proxy", "show"}})
 }
 
 type proxySetOptions struct {
-	proxy   proxyflag.Options
-	force   bool
-	next    bool
-	repair  bool
-	orOrder agentmaint.Options
+	proxy             proxyflag.Options
+	ignoresFailedTest bool
+	setsNextProxy     bool
+	asRepair          bool
+	orderFallback     agentmaint.Options
 }
 
 func proxySetCommand(b installenv.Build) *command.Command {
 	opts := new(proxySetOptions)
-	repair := command.Bool(&opts.repair, "repair", "do not wait for earlier orders, and cancel waiting proxy changes")
+	repair := command.Bool(&opts.asRepair, "repair", "do not wait for earlier orders, and cancel waiting proxy changes")
 	return &command.Command{
 		Name:      "set",
 		ArgsUsage: "MACHINE…|SELECTOR --proxy URL",
@@ -82,56 +82,56 @@ stuck download, and cancels the proxy changes that are still waiting.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.force), proxyflag.NextFlag(&opts.next), repair),
-			proxySpec.Flags(), opts.orOrder.Flags()),
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.ForceFlag(&opts.ignoresFailedTest), proxyflag.NextFlag(&opts.setsNextProxy), repair),
+			proxySpec.Flags(), opts.orderFallback.Flags()),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if opts.next && opts.repair {
+	if opts.setsNextProxy && opts.asRepair {
 		return fault.Usagef("cannot use --next with --repair")
 	}
 
-	choice, err := opts.proxy.Read(c.Call, true)
+	choice, err := opts.proxy.ParseChoice(c.Call, true)
 	if err != nil {
 		return err
 	}
 	args, input := choice.AgentdArgs()
-	if opts.force {
+	if opts.ignoresFailedTest {
 		args = append(args, "--force")
 	}
-	if opts.next {
+	if opts.setsNextProxy {
 		args = append(args, "--next")
 	}
 
-	sel, err := opts.orOrder.Parse(c.Call, proxySpec)
+	sel, err := opts.orderFallback.ParseSelection(c.Call, proxySpec)
 	if err != nil {
 		return err
 	}
-	installer, err := e.LinkInstaller()
+	installer, err := e.InstallerWithoutLogin()
 	if err != nil {
 		return err
 	}
 
-	change := proxyCall{installer: installer, args: args, input: input, setsNextProxy: opts.next}
-	opts.orOrder.BatchID = newProxyBatchID()
-	if opts.repair {
-		change.repair = newProxyRepair(c, opts.orOrder.BatchID)
-		defer change.repair.close()
-	} else if !opts.next {
-		opts.orOrder.QueueHint = "if that work is stuck on the old proxy, run this command again with --repair"
+	change := proxyCall{installer: installer, agentdArgs: args, agentdStdin: input, setsNextProxy: opts.setsNextProxy}
+	opts.orderFallback.BatchID = newProxyBatchID()
+	if opts.asRepair {
+		change.canceller = newProxyOrderCanceller(c, opts.orderFallback.BatchID)
+		defer change.canceller.close()
+	} else if !opts.setsNextProxy {
+		opts.orderFallback.WaitingBehindHint = "if that work is stuck on the old proxy, run this command again with --repair"
 	}
-	return opts.orOrder.Run(ctx, c, sel, change)
+	return opts.orderFallback.RunChange(ctx, c, sel, change)
 }
 
 // proxyCall runs agentd proxy on a machine. It implements agentmaint.Change.
 type proxyCall struct {
 	installer     *install.Env
-	args          []string
-	input         []byte
+	agentdArgs    []string
+	agentdStdin   []byte
 	setsNextProxy bool
-	repair        *proxyRepair // nil without --repair
+	canceller     *proxyOrderCanceller // nil without --repair
 }
 
 func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
@@ -139,15 +139,15 @@ func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 		return agentmaint.Order{}, tooold.Agent("", "for --next").WithHint("upgrade the server first, then the agent with fleet update")
 	}
 
-	order := agentmaint.AgentdOrder(p.args...)
-	order.Input = p.input
-	if p.repair == nil {
+	order := agentmaint.AgentdOrder(p.agentdArgs...)
+	order.Stdin = p.agentdStdin
+	if p.canceller == nil {
 		return order, nil
 	}
 
 	order.InTurn = false
 	order.Repair = true
-	return order, agentmaint.RequireNewAgent(agent)
+	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 
 // Supersede implements agentmaint.Superseder.
@@ -158,11 +158,11 @@ func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Target) {
 			repaired = append(repaired, m.ID)
 		}
 	}
-	p.repair.cancelEarlier(ctx, repaired...)
+	p.canceller.cancelEarlier(ctx, repaired...)
 }
 
 func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	out, err := p.installer.RunAgentd(ctx, *one.Link, p.input, slices.Concat(p.args, []string{"--json"})...)
+	out, err := p.installer.RunAgentd(ctx, *one.Link, p.agentdStdin, slices.Concat(p.agentdArgs, []string{"--json"})...)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -171,6 +171,6 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout
 		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
 	}
 
-	p.repair.cancelEarlier(ctx, one.ID)
+	p.canceller.cancelEarlier(ctx, one.ID)
 	return fanout.Outcome{JSONDocument: doc, Description: doc.Describe()}, nil
 }

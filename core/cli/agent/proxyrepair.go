@@ -18,46 +18,46 @@ const proxyBatchPrefix = "o_proxy_"
 
 func newProxyBatchID() string { return proxyBatchPrefix + strings.TrimPrefix(wire.NewOrderID(), "o_") }
 
-// proxyRepair cancels the waiting proxy changes that would otherwise run after a repair, and undo it. Its failures are only
+// proxyOrderCanceller cancels the waiting proxy changes that would otherwise run after a repair, and undo it. Its failures are only
 // warnings, because a repair over SSH does not need the plane. It is safe for concurrent use.
-type proxyRepair struct {
-	call    *factory.Call
-	batchID string // the ID of the repair's own orders
+type proxyOrderCanceller struct {
+	call          *factory.Call
+	repairBatchID string // the ID of the repair's own orders
 
-	mu     sync.Mutex
-	client *batchcmd.Client // nil if it could not be opened
-	failed bool
+	mu       sync.Mutex
+	client   *batchcmd.Client // nil if it could not be opened
+	disabled bool
 }
 
-func newProxyRepair(c *factory.Call, batch string) *proxyRepair {
-	r := &proxyRepair{call: c, batchID: batch}
+func newProxyOrderCanceller(c *factory.Call, batch string) *proxyOrderCanceller {
+	r := &proxyOrderCanceller{call: c, repairBatchID: batch}
 	var err error
-	if r.client, err = batchcmd.OpenForRelays(c, reach.OverLinks(), ""); err != nil {
+	if r.client, err = batchcmd.OpenWithoutDepot(c, reach.OverLinks(), ""); err != nil {
 		r.warnAndDisable(err)
 	}
 	return r
 }
 
-func (r *proxyRepair) warnAndDisable(err error) {
-	r.failed = true
+func (r *proxyOrderCanceller) warnAndDisable(err error) {
+	r.disabled = true
 	r.call.Notef("warning: cannot look for earlier proxy changes: %s", err)
 }
 
-func (r *proxyRepair) close() {
+func (r *proxyOrderCanceller) close() {
 	if r.client != nil {
 		r.client.Close()
 	}
 }
 
 // cancelEarlier takes machine IDs. It does nothing if r is nil.
-func (r *proxyRepair) cancelEarlier(ctx context.Context, machines ...string) {
+func (r *proxyOrderCanceller) cancelEarlier(ctx context.Context, machines ...string) {
 	if r == nil {
 		return
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.failed {
+	if r.disabled {
 		return
 	}
 
@@ -66,7 +66,7 @@ func (r *proxyRepair) cancelEarlier(ctx context.Context, machines ...string) {
 		filter.Machine = machines[0]
 	}
 	err := r.client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
-		isEarlierChange := o.Batch != r.batchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)
+		isEarlierChange := o.Batch != r.repairBatchID && strings.HasPrefix(o.Batch, proxyBatchPrefix)
 		if isEarlierChange && slices.Contains(machines, o.Machine) {
 			r.cancel(ctx, o)
 		}
@@ -77,7 +77,7 @@ func (r *proxyRepair) cancelEarlier(ctx context.Context, machines ...string) {
 	}
 }
 
-func (r *proxyRepair) cancel(ctx context.Context, o wire.OrderRecord) {
+func (r *proxyOrderCanceller) cancel(ctx context.Context, o wire.OrderRecord) {
 	if _, err := r.client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
 		r.call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", o.MachineName, o.ID, err)
 		return

@@ -16,14 +16,14 @@ import (
 )
 
 type restartOptions struct {
-	orOrder agentmaint.Options
-	via     reach.Reach
+	orderFallback agentmaint.Options
+	via           reach.Reach
 }
 
 var restartSpec = fanout.CommandSpec{DryRunVerb: "restart", NeedsMatchIfStrict: true, NeedsSSHLink: true}
 
 func restartCommand(via reach.Reach) *command.Command {
-	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find, SkipsUnjoined: true}}
+	opts := &restartOptions{via: via, orderFallback: agentmaint.Options{FindMachine: via.Find, SkipsUnjoined: true}}
 	return &command.Command{
 		Name:      "restart",
 		ArgsUsage: "MACHINE…|SELECTOR",
@@ -31,33 +31,33 @@ func restartCommand(via reach.Reach) *command.Command {
 		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" +
 			agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
+		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orderFallback.Flags()),
 		Run:     factory.AdaptRun(opts.run),
 	}
 }
 
 func (opts *restartOptions) run(ctx context.Context, c *factory.Call) error {
-	sel, err := opts.orOrder.Parse(c.Call, restartSpec)
+	sel, err := opts.orderFallback.ParseSelection(c.Call, restartSpec)
 	if err != nil {
 		return err
 	}
-	return opts.orOrder.Run(ctx, c, sel, restart{opts.via})
+	return opts.orderFallback.RunChange(ctx, c, sel, restartChange{opts.via})
 }
 
-// restart implements agentmaint.Change.
-type restart struct{ via reach.Reach }
+// restartChange implements agentmaint.Change.
+type restartChange struct{ via reach.Reach }
 
-func (r restart) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+func (r restartChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	return changeStateOf(ctx, one, r.via, restartAgent)
 }
 
 // AsOrder returns the restart as a repair, which runs alongside other orders. Users often restart an agent because an
 // order hangs, and an ordinary order would wait behind that one.
-func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+func (restartChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder("restart")
 	order.InTurn = false
 	order.Repair = true
-	return order, agentmaint.RequireNewAgent(agent)
+	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {

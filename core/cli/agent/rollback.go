@@ -17,11 +17,11 @@ import (
 var rollbackSpec = fanout.CommandSpec{DryRunVerb: "roll back", NeedsMatchIfStrict: true, NeedsSSHLink: true}
 
 type rollbackOptions struct {
-	orOrder agentmaint.Options
+	orderFallback agentmaint.Options
 }
 
 func rollbackCommand(b installenv.Build) *command.Command {
-	opts := &rollbackOptions{orOrder: agentmaint.Options{SkipsUnjoined: true}}
+	opts := &rollbackOptions{orderFallback: agentmaint.Options{SkipsUnjoined: true}}
 	return &command.Command{
 		Name:      "rollback",
 		ArgsUsage: "MACHINE…|SELECTOR",
@@ -32,28 +32,28 @@ rerun, select the machines with --agent-version and the version you are rolling 
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
+		Flags:   slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orderFallback.Flags()),
 		Run:     factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *rollbackOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	sel, err := opts.orOrder.Parse(c.Call, rollbackSpec)
+	sel, err := opts.orderFallback.ParseSelection(c.Call, rollbackSpec)
 	if err != nil {
 		return err
 	}
-	installer, err := opts.orOrder.NewInstaller(e, sel)
+	installer, err := opts.orderFallback.NewInstaller(e, sel)
 	if err != nil {
 		return err
 	}
-	return opts.orOrder.Run(ctx, c, sel, rollback{installer})
+	return opts.orderFallback.RunChange(ctx, c, sel, rollbackChange{installer})
 }
 
-// rollback implements agentmaint.Change.
-type rollback struct{ installer *agentmaint.Installer }
+// rollbackChange implements agentmaint.Change.
+type rollbackChange struct{ installer *agentmaint.Installer }
 
-func (r rollback) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	return r.installer.Do(ctx, one, "rolled back", rollBack)
+func (r rollbackChange) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+	return r.installer.RunOnMachine(ctx, one, "rolled back", rollBack)
 }
 
 func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
@@ -62,9 +62,9 @@ func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire
 
 // AsOrder returns the rollback as an order. It replaces any rollback that is still waiting, because running both would
 // undo the first.
-func (rollback) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+func (rollbackChange) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
-	order.RollsBack = true
-	return order, agentmaint.RequireNewAgent(agent)
+	order.MayDowngradeAgent = true
+	return order, agentmaint.RequireMaintenanceOrders(agent)
 }

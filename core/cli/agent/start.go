@@ -18,7 +18,9 @@ func startCommand(via reach.Reach) *command.Command {
 		Summary:   "start a stopped agent",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(spec.Flags()...),
-		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, startAgent) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			return changeStateOfSelected(ctx, c, via, spec, startAgent)
+		}),
 	}
 }
 

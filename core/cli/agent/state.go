@@ -19,8 +19,8 @@ import (
 // stateChange changes the state of an agent, and returns the new state.
 type stateChange func(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error)
 
-// changeState makes a change on every machine that the command line selects, and prints the state of each agent.
-func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.CommandSpec, change stateChange) error {
+// changeStateOfSelected makes a change on every machine that the command line selects, and prints the state of each agent.
+func changeStateOfSelected(ctx context.Context, c *factory.Call, via reach.Reach, spec fanout.CommandSpec, change stateChange) error {
 	selection, err := spec.ParseSelection(c.Call)
 	if err != nil {
 		return err

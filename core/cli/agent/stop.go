@@ -26,7 +26,7 @@ func stopCommand(via reach.Reach) *command.Command {
 				return fault.New(fault.Refused, wire.CodeForbidden, "cannot stop an agent over a relayed connection, because you could not start it again").
 					WithHint("to stop the machine from accepting work, use fleet drain")
 			}
-			return changeState(ctx, c, via, spec, stopAgent)
+			return changeStateOfSelected(ctx, c, via, spec, stopAgent)
 		}),
 	}
 }

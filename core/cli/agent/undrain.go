@@ -18,7 +18,9 @@ func undrainCommand(via reach.Reach) *command.Command {
 		Summary:   "allow new sessions on a machine again",
 		MaxArgs:   -1,
 		Flags:     command.JSONFlags(true).With(spec.Flags()...),
-		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return changeState(ctx, c, via, spec, undrainAgent) }),
+		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
+			return changeStateOfSelected(ctx, c, via, spec, undrainAgent)
+		}),
 	}
 }
 

@@ -19,7 +19,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		in := &install.Env{Setup: steps.Setup{OnStep: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 
-		_, err := retryUntilIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
+		_, err := retryWhileDeferred(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
 			in.OnStep(wire.Step{Name: "connect", Status: wire.StepOK})
 			if attempts++; attempts < 4 {
 				in.OnStep(wire.Step{Name: "idle", Status: wire.StepFailed})

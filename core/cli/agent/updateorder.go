@@ -18,48 +18,48 @@ import (
 
 // AsOrder returns the order that updates a machine with this agent.
 func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	step, err := p.versionStepFor(agent)
+	step, err := p.versionChangeFor(agent)
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
-	if p.opts.overwrite && artifact.Newer(step.to.Version, agent.Version) { // the installed agent runs the order, and may not know the flag
+	if p.opts.overwriteServiceFiles && artifact.Newer(step.to.Version, agent.Version) { // the installed agent runs the order, and may not know the flag
 		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
 			WithHint("run the update without --overwrite-service-files first")
 	}
 
 	var order agentmaint.Order
-	mayRemove := !reportsPlugins(agent) && len(p.opts.acceptedLosses.Remove) > 0
-	if len(step.changes()) == 0 && !mayRemove && !p.opts.overwrite {
+	mayRemove := !reportsPlugins(agent) && len(p.opts.allowedPluginLosses.Remove) > 0
+	if len(step.changes()) == 0 && !mayRemove && !p.opts.overwriteServiceFiles {
 		order.SkipReason = "already runs " + step.to.String()
 	}
-	if order.SkipReason != "" && !agentmaint.IsNewAgent(agent) {
+	if order.SkipReason != "" && !agentmaint.SupportsMaintenanceOrders(agent) {
 		return order, nil
 	}
 
-	order.Kind = wire.KindUpdate
+	order.BatchKind = wire.KindUpdate
 	order.Replaces = "fleet-update"
-	order.Complete = func(o *agentmaint.Order) error { return p.completeOrder(o, agent, step) }
+	order.CompleteBeforeSubmit = func(o *agentmaint.Order) error { return p.addScriptAndArtifact(o, agent, step) }
 	if order.SkipReason != "" {
 		return order, nil
 	}
 
-	return order, cmp.Or(agentmaint.RequireNewAgent(agent), p.checkNowSupported(agent))
+	return order, cmp.Or(agentmaint.RequireMaintenanceOrders(agent), p.checkNowFlagSupported(agent))
 }
 
-// checkNowSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
+// checkNowFlagSupported returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
 // comes first, because an old one does not pass on the agent's feature.
-func (p *updatePlan) checkNowSupported(agent wire.MachineAgent) error {
+func (p *updatePlan) checkNowFlagSupported(agent wire.MachineAgent) error {
 	switch {
-	case p.nowUnsupportedErr != nil:
-		return p.nowUnsupportedErr
-	case p.opts.now && !slices.Contains(agent.Answers, wire.FeatureUpdateNow):
+	case p.planeNowFlagErr != nil:
+		return p.planeNowFlagErr
+	case p.opts.ignoreSessions && !slices.Contains(agent.Answers, wire.FeatureUpdateNow):
 		return tooold.Agent("", "for --now without SSH").
 			WithHint("run the update without --now; it starts once the machine's sessions have exited")
 	}
 	return nil
 }
 
-func (p *updatePlan) checkPlaneForNow(ctx context.Context) error {
+func (p *updatePlan) checkPlaneSupportsNowFlag(ctx context.Context) error {
 	_, client, err := p.env.Call.Factory.ConnectPlane()
 	if err != nil {
 		return err
@@ -76,12 +76,12 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeaturePlugins)
 }
 
-// completeOrder adds the update command and the artifact to an order. The artifact travels through the depot.
+// addScriptAndArtifact adds the update command and the artifact to an order. The artifact travels through the depot.
 //
 // This workstation has verified the artifact, so the order tells the machine which keys to trust for it. The order also
 // forbids a downgrade unless the user asked for one, because the plane could deliver it after a newer update.
-func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
-	if err := p.checkNowSupported(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
+func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.MachineAgent, step versionChange) error {
+	if err := p.checkNowFlagSupported(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
 		return err
 	}
 
@@ -90,25 +90,25 @@ func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAg
 		return err
 	}
 
-	archive, err := p.archiveOf(art)
+	archive, err := p.ensureArchivePath(art)
 	if err != nil {
 		return err
 	}
 
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"--signed-by", string(p.artifacts.Signers.WithLocalKey(art).Format())}
+	args := []string{"--signed-by", string(p.composer.Signers.WithLocalKey(art).Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
 	}
-	if p.opts.overwrite {
+	if p.opts.overwriteServiceFiles {
 		args = append(args, "--overwrite-service-files")
 	}
-	if p.opts.now {
+	if p.opts.ignoreSessions {
 		args = append(args, "--now")
 	}
 
 	if reportsPlugins(agent) {
-		args = append(args, p.opts.acceptedLosses.Args()...)
+		args = append(args, p.opts.allowedPluginLosses.Args()...)
 	}
 
 	args = append(args, filepath.Base(manifest))
@@ -120,33 +120,33 @@ func (p *updatePlan) completeOrder(order *agentmaint.Order, agent wire.MachineAg
 
 	if !reportsPlugins(agent) {
 		script = agentmaint.RequireKnownPluginsScript + script
-		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
+		args = slices.Insert(args, 0, p.keptOrRemovedPlugins(agent, art))
 	}
 
 	work := agentmaint.ShellOrder(script, args...).Work
 	work.Replaces = order.Replaces
-	work.Alone = !p.opts.now
+	work.Alone = !p.opts.ignoreSessions
 	order.Work = work
 	order.LocalFiles = batch.NewLocalFiles(manifest, manifest+".sig", archive)
 	return nil
 }
 
-// knownPlugins lists the plugins that the update accounts for, because the artifact includes them or the user is
+// keptOrRemovedPlugins lists the plugins that the update accounts for, because the artifact includes them or the user is
 // removing them. It is the argument for agentmaint.RequireKnownPluginsScript.
-func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
-	names := slices.DeleteFunc(slices.Clone(p.opts.acceptedLosses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
+func (p *updatePlan) keptOrRemovedPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
+	names := slices.DeleteFunc(slices.Clone(p.opts.allowedPluginLosses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
 	for _, plugin := range art.Plugins {
 		names = append(names, plugin.Name)
 	}
 	return strings.Join(names, " ")
 }
 
-// archiveOf returns the absolute path of an artifact's archive. It saves a composed artifact once.
-func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
+// ensureArchivePath returns the absolute path of an artifact's archive. It saves a composed artifact once.
+func (p *updatePlan) ensureArchivePath(art *artifact.Artifact) (string, error) {
 	if art.ArchivePath != "" {
 		return filepath.Abs(art.ArchivePath)
 	}
-	if archive, saved := p.archiveByHash[art.ID]; saved {
+	if archive, saved := p.archivePathByHash[art.ID]; saved {
 		return archive, nil
 	}
 
@@ -157,7 +157,7 @@ func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
 
 	archive, err := addplugins.Save(art, cache)
 	if err == nil {
-		p.archiveByHash[art.ID] = archive
+		p.archivePathByHash[art.ID] = archive
 	}
 
 	return archive, err

@@ -19,15 +19,15 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// versionStep holds a machine's agent version before and after an update.
-type versionStep struct {
+// versionChange holds a machine's agent version before and after an update.
+type versionChange struct {
 	from artifact.Contents // as the machine reported it to the plane
 	to   addplugins.Recipe
 }
 
-func (s versionStep) downgrades() bool { return artifact.Newer(s.from.Version, s.to.Version) }
+func (s versionChange) downgrades() bool { return artifact.Newer(s.from.Version, s.to.Version) }
 
-func (s versionStep) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
+func (s versionChange) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
 
 // updatePlan implements agentmaint.PlannedChange. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {
@@ -35,29 +35,29 @@ type updatePlan struct {
 	env       *installenv.Env
 	installer *agentmaint.Installer
 
-	agentByMachine map[string]wire.MachineAgent // by machine ID
-	artifacts      *addplugins.Composer
-	archiveByHash  map[string]string // the archives that were saved for orders, by content hash
+	agentByMachineID  map[string]wire.MachineAgent // by machine ID
+	composer          *addplugins.Composer
+	archivePathByHash map[string]string // the archives that were saved for orders, by content hash
 
-	nowUnsupportedErr error // why the plane cannot take an order with --now
+	planeNowFlagErr error // why the plane cannot take an order with --now
 }
 
 // Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
 // machine.
 func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAgent) (err error) {
-	if p.artifacts, err = p.env.Artifacts(); err != nil {
+	if p.composer, err = p.env.ArtifactComposer(); err != nil {
 		return err
 	}
-	p.agentByMachine = agents
-	p.archiveByHash = map[string]string{}
-	for _, name := range p.opts.acceptedLosses.Remove {
+	p.agentByMachineID = agents
+	p.archivePathByHash = map[string]string{}
+	for _, name := range p.opts.allowedPluginLosses.Remove {
 		if !mayHavePlugin(agents, name) {
 			p.env.Call.Notef("warning: none of the machines has the plugin %s", name)
 		}
 	}
 
-	if p.opts.now {
-		p.nowUnsupportedErr = p.checkPlaneForNow(ctx) // machines that SSH reaches do not need the feature
+	if p.opts.ignoreSessions {
+		p.planeNowFlagErr = p.checkPlaneSupportsNowFlag(ctx) // machines that SSH reaches do not need the feature
 	}
 	return nil
 }
@@ -72,30 +72,30 @@ func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	return false
 }
 
-// versionStepFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
-func (p *updatePlan) versionStepFor(agent wire.MachineAgent) (versionStep, error) {
+// versionChangeFor returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
+func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, error) {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
-		return versionStep{}, errNoPlatform
+		return versionChange{}, errNoPlatform
 	}
 
-	to, err := p.artifacts.RecipeWithAll(agent.OS, agent.Arch, p.opts.acceptedLosses.Remove...)
+	to, err := p.composer.RecipeWithAll(agent.OS, agent.Arch, p.opts.allowedPluginLosses.Remove...)
 	if err != nil {
-		return versionStep{}, err
+		return versionChange{}, err
 	}
 
 	from := artifact.ContentsOf(agent)
-	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.acceptedLosses); err != nil {
-		return versionStep{}, err
+	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.allowedPluginLosses); err != nil {
+		return versionChange{}, err
 	}
 
-	return versionStep{from, to}, nil
+	return versionChange{from, to}, nil
 }
 
 var errNoPlatform = errors.New("the machine has not reported its platform")
 
 // describeDryRun says what a dry run would do to a machine.
 func (p *updatePlan) describeDryRun(m lookup.Machine) string {
-	step, err := p.versionStepFor(p.agentByMachine[m.ID])
+	step, err := p.versionChangeFor(p.agentByMachineID[m.ID])
 	switch {
 	case err == errNoPlatform:
 		return "would update"
@@ -115,9 +115,9 @@ func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 }
 
 func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := p.installer.Do(ctx, one, "updated", p.opts.update)
+	outcome, err := p.installer.RunOnMachine(ctx, one, "updated", p.opts.updateMachine)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred {
-		err = f.WithHint("%s", withTypedCommand(p.env.Call.Call, f.Hint))
+		err = f.WithHint("%s", rewriteHintWithUserArgs(p.env.Call.Call, f.Hint))
 	}
 	return outcome, err
 }
@@ -125,8 +125,8 @@ func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.MachineCall) (fano
 // updateCommandPattern matches the commands that the installer suggests for a deferred update.
 var updateCommandPattern = regexp.MustCompile(`fleet update \S+( --now| --wait)+`)
 
-// withTypedCommand makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
-func withTypedCommand(c *command.Call, hint string) string {
+// rewriteHintWithUserArgs makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
+func rewriteHintWithUserArgs(c *command.Call, hint string) string {
 	return updateCommandPattern.ReplaceAllStringFunc(hint, func(plain string) string {
 		var added []command.RerunChange
 		for _, name := range strings.Split(plain, " --")[1:] {
@@ -138,7 +138,7 @@ func withTypedCommand(c *command.Call, hint string) string {
 
 // Preview says what a dry run would do to a machine, in words and for JSON.
 func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
-	step, _ := p.versionStepFor(p.agentByMachine[m.ID])
+	step, _ := p.versionChangeFor(p.agentByMachineID[m.ID])
 	return p.describeDryRun(m), step.changes()
 }
 
@@ -151,7 +151,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	c := p.env.Call
 	var older []string
 	for _, m := range machines {
-		if step, _ := p.versionStepFor(p.agentByMachine[m.ID]); step.downgrades() {
+		if step, _ := p.versionChangeFor(p.agentByMachineID[m.ID]); step.downgrades() {
 			older = append(older, fmt.Sprintf("%s from %s to %s", m.DisplayName(), step.from, step.to))
 		}
 	}
@@ -166,7 +166,7 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 	}
 
 	c.Notef("this downgrades the agent on %s: %s", phrase.CountWithNoun(len(older), "machine", "machines"), named)
-	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
+	if p.opts.confirmsDowngrade || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}
 

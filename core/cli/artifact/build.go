@@ -24,13 +24,13 @@ import (
 )
 
 type buildOptions struct {
-	dir           string
-	goos, goarch  string
-	version       string
-	out           string
-	vendorPlugins []string
-	signKey       string
-	server        bool
+	programsDir       string
+	goos, goarch      string
+	version           string
+	outDir            string
+	vendorPluginPaths []string
+	signKeyFile       string
+	packsServer       bool
 }
 
 func buildCommand(b installenv.Build) *command.Command {
@@ -43,15 +43,15 @@ func buildCommand(b installenv.Build) *command.Command {
 		Help:       "DIR must contain agentd, agentd-shim and fleet-plugins, built for one platform. If it contains a THIRD_PARTY_NOTICES file, that is packed too.",
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.dir},
+		Positional: []*string{&opts.programsDir},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.goos, "os", "", "`GOOS` of the programs: linux or darwin").Required(),
 			command.String(&opts.goarch, "arch", "", "`GOARCH` of the programs: amd64, arm64 or arm").Required(),
 			command.String(&opts.version, "as", b.Version, "`VERSION` of the artifact"),
-			command.String(&opts.out, "out", "artifacts", "`DIR` to write to"),
-			command.Strings(&opts.vendorPlugins, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
-			command.Bool(&opts.server, "server", "pack planed and depotd instead, for fleet setup"),
-			command.String(&opts.signKey, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
+			command.String(&opts.outDir, "out", "artifacts", "`DIR` to write to"),
+			command.Strings(&opts.vendorPluginPaths, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
+			command.Bool(&opts.packsServer, "server", "pack planed and depotd instead, for fleet setup"),
+			command.String(&opts.signKeyFile, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
@@ -61,17 +61,17 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
 		return artifact.UnsupportedError(opts.goos + "/" + opts.goarch)
 	}
-	if opts.server && len(opts.vendorPlugins) > 0 {
+	if opts.packsServer && len(opts.vendorPluginPaths) > 0 {
 		return fault.Usagef("cannot use --with with --server")
 	}
 
-	signer, err := artifact.LoadSignKey(opts.signKey)
+	signer, err := artifact.LoadSignKey(opts.signKeyFile)
 	if err != nil {
 		return err
 	}
 
-	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, OutDir: opts.out}
-	if opts.server {
+	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, OutDir: opts.outDir}
+	if opts.packsServer {
 		build.Kind = artifact.ForServer
 	}
 
@@ -79,8 +79,8 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 		return err
 	}
 
-	if !opts.server {
-		if build.Links, err = opts.addLock(ctx, b, c, build.Files); err != nil {
+	if !opts.packsServer {
+		if build.Links, err = opts.addPluginLockFile(ctx, b, c, build.Files); err != nil {
 			return err
 		}
 	}
@@ -90,7 +90,7 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 		return err
 	}
 
-	base := filepath.Join(opts.out, build.Kind.BaseName(opts.goos, opts.goarch))
+	base := filepath.Join(opts.outDir, build.Kind.BaseName(opts.goos, opts.goarch))
 	if c.WantsJSON() {
 		return c.PrintJSON(builtDoc{schemaBuilt, id, base + ".json"})
 	}
@@ -103,16 +103,16 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, error) {
 	var paths []string
 	for _, name := range kind.Programs() {
-		paths = append(paths, filepath.Join(opts.dir, name))
+		paths = append(paths, filepath.Join(opts.programsDir, name))
 	}
 
-	notices := filepath.Join(opts.dir, artifact.Notices)
+	notices := filepath.Join(opts.programsDir, artifact.Notices)
 	if _, err := os.Lstat(notices); err == nil {
 		paths = append(paths, notices)
 	}
 
 	files := map[string][]byte{}
-	for _, path := range append(paths, opts.vendorPlugins...) {
+	for _, path := range append(paths, opts.vendorPluginPaths...) {
 		content, err := artifact.ReadFile(path, math.MaxInt32)
 		if err != nil {
 			return nil, fmt.Errorf("cannot pack artifact: %w", err)
@@ -123,8 +123,8 @@ func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, erro
 	return files, nil
 }
 
-// addLock adds the plugins' lock file to files, and returns the artifact's links.
-func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *factory.Call, files map[string][]byte) (map[string]string, error) {
+// addPluginLockFile adds the plugins' lock file to files, and returns the artifact's links.
+func (opts *buildOptions) addPluginLockFile(ctx context.Context, b installenv.Build, c *factory.Call, files map[string][]byte) (map[string]string, error) {
 	// Work on a copy, because a build may still be writing to DIR.
 	tmp, err := os.MkdirTemp("", "fleet-artifact-")
 	if err != nil {
@@ -143,10 +143,10 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		if err != nil {
 			return sdk.Description{}, "", err
 		}
-		return e.Catalog.DescribeAndHash(ctx, path)
+		return e.PluginCatalog.DescribeAndHash(ctx, path)
 	}
 
-	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, describe)
+	links, err := writePluginLockAndLinks(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPluginPaths, files, describe)
 	if err != nil {
 		return nil, err
 	}
@@ -159,18 +159,18 @@ const schemaBuilt = "fleet.artifact-built/v1"
 
 // builtDoc is the JSON document with the schema fleet.artifact-built/v1.
 type builtDoc struct {
-	Schema   string `json:"schema"`
-	ID       string `json:"id"`
-	Manifest string `json:"manifest"`
+	Schema       string `json:"schema"`
+	ID           string `json:"id"`
+	ManifestPath string `json:"manifest"`
 }
 
 // runsOnMachines reports whether a plugin runs on machines. Transport plugins run only on
 // workstations.
 func runsOnMachines(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 
-// lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
+// writePluginLockAndLinks creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
 // plugins to the lock file. It returns the symbolic links as a map from name to target.
-func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, describe describeFunc) (map[string]string, error) {
+func writePluginLockAndLinks(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, describe describeFunc) (map[string]string, error) {
 	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !runsOnMachines(d) })
 	if err := lock.LinkAndLockPlugins(dir, firstparty.Program, own); err != nil {
 		return nil, err
@@ -183,7 +183,7 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	}
 
 	for _, v := range vendors {
-		entry, err := describeVendor(ctx, describe, v, platform, files[filepath.Base(v)])
+		entry, err := vendorPluginLockEntry(ctx, describe, v, platform, files[filepath.Base(v)])
 		if err != nil {
 			return nil, err
 		}
@@ -220,10 +220,10 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 // describeFunc is the type of a function that runs a plugin to get its description and SHA-256 hash.
 type describeFunc func(ctx context.Context, path string) (sdk.Description, string, error)
 
-// describeVendor returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To
-// get the description, describeVendor runs the plugin with time and output limits. If the plugin is built for
+// vendorPluginLockEntry returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To
+// get the description, vendorPluginLockEntry runs the plugin with time and output limits. If the plugin is built for
 // another platform, the description is read from PATH.describe.json instead.
-func describeVendor(ctx context.Context, describe describeFunc, path, platform string, content []byte) (lock.Entry, error) {
+func vendorPluginLockEntry(ctx context.Context, describe describeFunc, path, platform string, content []byte) (lock.Entry, error) {
 	hash := sha256.Sum256(content)
 	e := lock.Entry{FileName: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
 	if platform == runtime.GOOS+"/"+runtime.GOARCH {

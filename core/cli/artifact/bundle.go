@@ -20,10 +20,10 @@ import (
 
 type bundleOptions struct {
 	goos, goarch string
-	out          string
+	outFile      string
 	signersFile  string
-	image        string
-	signKey      string
+	imageName    string
+	signKeyFile  string
 }
 
 func bundleCommand(b installenv.Build) *command.Command {
@@ -42,7 +42,7 @@ fleet-join.sh updates it.
 
 To add one machine without a code, use fleet admit instead. With --image, this command is the same as fleet image build.`,
 		Flags: opts.flags().With(
-			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
+			command.String(&opts.imageName, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "",
 				"`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
 		),
@@ -55,8 +55,8 @@ func (opts *bundleOptions) flags() command.Flags {
 	return command.JSONFlags(false).With(
 		command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
 		command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
-		command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
-		keyring.SignKeyFlag(&opts.signKey),
+		command.String(&opts.outFile, "out", "fleet-join.sh", "`FILE` to write"),
+		keyring.SignKeyFlag(&opts.signKeyFile),
 	)
 }
 
@@ -64,19 +64,19 @@ const schemaBundle = "fleet.artifact-bundle/v1"
 
 // bundleDoc is the JSON document with the schema fleet.artifact-bundle/v1.
 type bundleDoc struct {
-	Schema  string `json:"schema"`
-	File    string `json:"file"`
-	SHA256  string `json:"sha256"` // hash of the bundle file
-	Version string `json:"version"`
-	OS      string `json:"os"`
-	Arch    string `json:"arch"`
-	Plane   string `json:"plane"`
-	CAPin   string `json:"ca_pin"`
-	Image   string `json:"image,omitempty"`
+	Schema       string `json:"schema"`
+	File         string `json:"file"`
+	SHA256       string `json:"sha256"` // hash of the bundle file
+	AgentVersion string `json:"version"`
+	OS           string `json:"os"`
+	Arch         string `json:"arch"`
+	PlaneURL     string `json:"plane"`
+	CAPin        string `json:"ca_pin"`
+	Image        string `json:"image,omitempty"`
 }
 
 func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	out := opts.out
+	out := opts.outFile
 	if st, err := os.Lstat(out); out == "" || out == "-" || (err == nil && !st.Mode().IsRegular()) {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
@@ -86,23 +86,23 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	if err := opts.checkImage(p); err != nil {
+	if err := opts.checkImageFlags(p); err != nil {
 		return err
 	}
 
-	e.SignKey = opts.signKey
-	b, err := e.Bundle(ctx, p, installenv.BundleSpec{OS: opts.goos, Arch: opts.goarch, SignersFile: opts.signersFile})
+	e.ArtifactSignKeyFile = opts.signKeyFile
+	b, err := e.BuildBundle(ctx, p, installenv.BundleSpec{OS: opts.goos, Arch: opts.goarch, OrderSignersFile: opts.signersFile})
 	if err != nil {
 		return err
 	}
 
 	mode := os.FileMode(0o644)
-	if opts.image != "" {
+	if opts.imageName != "" {
 		mode = 0o600
-		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
+		if err := addImageSecretsAndRecord(ctx, c, p, opts.imageName, &b); err != nil {
 			return err
 		}
-		if err := p.Admissions().SaveImageBuild(opts.image, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := p.Admissions().SaveImageBuild(opts.imageName, localstate.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}
@@ -121,13 +121,13 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	}
 
 	m := b.Artifact.Manifest
-	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
+	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.imageName}
 	return c.PrintResult(doc, nil, func() error {
 		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.DescribeKeys(b.Signers))
-		if opts.image == "" {
+		if opts.imageName == "" {
 			c.Notef("Copy the file to the machine, verify its SHA-256 there, and run it with sh.")
 		} else {
-			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.TextIfGit(p.Team(), "; commit the change to share it with your team"))
+			c.Notef("recorded the image %s in %s%s", opts.imageName, p.Team().Dir, team.TextIfGit(p.Team(), "; commit the change to share it with your team"))
 			c.Notef("Keep this file secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
 		}
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)

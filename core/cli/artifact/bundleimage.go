@@ -17,11 +17,11 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-func (opts *bundleOptions) checkImage(p *localstate.Plane) error {
+func (opts *bundleOptions) checkImageFlags(p *localstate.Plane) error {
 	switch {
-	case opts.image == "":
+	case opts.imageName == "":
 		return nil
-	case wire.CheckName(opts.image) != nil:
+	case wire.CheckName(opts.imageName) != nil:
 		return fault.Usagef("--image: %s", wire.ErrName)
 	case opts.signersFile != "":
 		return fault.Usagef("cannot use --signers with --image: an image always uses the team's signers")
@@ -29,18 +29,18 @@ func (opts *bundleOptions) checkImage(p *localstate.Plane) error {
 	return team.RequireImages(p)
 }
 
-// addImage puts the secrets of a new image into a bundle, and records the image for the team.
-func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name string, b *artifact.Bundle) error {
+// addImageSecretsAndRecord puts the secrets of a new image into a bundle, and records the image for the team.
+func addImageSecretsAndRecord(ctx context.Context, c *factory.Call, p *localstate.Plane, name string, b *artifact.Bundle) error {
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
 
-	if err := teamautosave.CheckMaySeal(ctx, c, p, client); err != nil {
+	if err := teamautosave.CheckMemberListCurrent(ctx, c, p, client); err != nil {
 		return err
 	}
 
-	waiting, err := client.ImageRequests(ctx)
+	waiting, err := client.PendingImageRequests(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	key := join.NewImageKey()
 	switch {
 	case waiting.JoinTokens:
-		b.GateFile, err = newJoinTokenFile(ctx, client, name, key)
+		b.GateFile, err = registerImageJoinToken(ctx, client, name, key)
 	case waiting.Gated:
 		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
 		b.GateFile, err = fetchGateTokenFile(ctx, keyring.TouchAdmitter{Client: client, Call: c.Call, Plane: p})
@@ -61,9 +61,9 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	return team.AddImage(ctx, factory.TeamDeps(c, p, ""), name, key)
 }
 
-// newJoinTokenFile registers a new join token for an image, and returns it in the format of a gate token file. It does so
+// registerImageJoinToken registers a new join token for an image, and returns it in the format of a gate token file. It does so
 // even if the plane has no gate token, so that the image keeps working if one is added later.
-func newJoinTokenFile(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
+func registerImageJoinToken(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
 	public, err := key.Public()
 	if err != nil {
 		return nil, err

@@ -36,10 +36,10 @@ Keep the file secret: it contains a new key and a join token. The key alone cann
 machine. Images require a team.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.image},
+		Positional: []*string{&opts.imageName},
 		Flags:      opts.flags(),
 		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-			if opts.image == "" {
+			if opts.imageName == "" {
 				return fault.Usagef("the image name is empty")
 			}
 			return opts.run(ctx, e, c)

@@ -33,7 +33,7 @@ type imagesDoc struct {
 type imageDoc struct {
 	Name    string    `json:"name"`
 	MadeAt  wire.Time `json:"made_at"`
-	By      string    `json:"by"`
+	MadeBy  string    `json:"by"`
 	Retired bool      `json:"retired"`
 }
 

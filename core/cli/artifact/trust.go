@@ -41,7 +41,7 @@ func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		return fault.Usagef("%s contains no public key", c.Arg(0))
 	}
 
-	have, err := artifact.LoadSigners(e.SignersFile())
+	have, err := artifact.LoadSigners(e.ArtifactSignersFile())
 	if err != nil {
 		return err
 	}
@@ -51,5 +51,5 @@ func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		c.Stdout.Printf("trusted for artifacts: %s %s\n", k.Type(), ssh.FingerprintSHA256(k))
 	}
 
-	return durable.WriteFile(e.SignersFile(), have.Format(), 0o600)
+	return durable.WriteFile(e.ArtifactSignersFile(), have.Format(), 0o600)
 }

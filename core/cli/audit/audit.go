@@ -60,18 +60,18 @@ func runAudit(ctx context.Context, c *factory.Call, opts auditOptions) error {
 		return err
 	}
 
-	filter := planeclient.AuditFilter{Machine: opts.machine, Since: since}
+	filter := planeclient.AuditFilter{MachineID: opts.machine, Since: since}
 	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
 		m, err := fanout.FindUndisputedMachine(ctx, c, client, opts.machine)
 		if err != nil {
 			return err
 		}
-		filter.Machine = m.ID
+		filter.MachineID = m.ID
 	}
 
 	names := machineNames{}
 	out := termtable.NewLongList(c.Call, func(entries []wire.AuditEntry) *termtable.Grid {
-		names.lookUp(ctx, client, entries)
+		names.resolveMissing(ctx, client, entries)
 		return auditGrid(entries, names)
 	})
 	setHead := func(head wire.AuditHead) {
@@ -87,8 +87,8 @@ const machinePrefix = "machine:"
 // machineNames holds the present names of machines, by ID. A deleted machine has none.
 type machineNames map[string]string
 
-// lookUp looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
-func (n machineNames) lookUp(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
+// resolveMissing looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
+func (n machineNames) resolveMissing(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
 	var ids []string
 	for _, e := range entries {
 		for _, party := range []string{e.Actor, e.Subject} {
@@ -100,7 +100,7 @@ func (n machineNames) lookUp(ctx context.Context, client *planeclient.Client, en
 		}
 	}
 
-	found, _ := client.Resolve(ctx, ids)
+	found, _ := client.ResolveMachines(ctx, ids)
 	for id, m := range found {
 		n[id] = m.Name
 	}

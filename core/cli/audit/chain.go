@@ -13,9 +13,9 @@ import (
 // The plane's operator can prune the oldest entries, which adds a wire.ActionAuditPrune entry to the log.
 // Verification fails if pruning removed entries that were added since the previous run.
 type auditChain struct {
-	previousHead  wire.AuditHead // the last entry that an earlier run verified; zero on the first run
+	lastRunHead   wire.AuditHead // the last entry that an earlier run verified; zero on the first run
 	lastPruned    wire.AuditHead // the newest pruned entry; zero if the log was never pruned
-	head          wire.AuditHead // the last entry that this run has verified
+	verifiedHead  wire.AuditHead // the last entry that this run has verified
 	sawPruneEntry bool           // true once this run has seen the entry that records the pruning
 }
 
@@ -26,26 +26,26 @@ func brokenChainError(format string, args ...any) *fault.Error {
 	return fault.New(fault.Failure, "audit_broken", "the audit log is invalid: "+format, args...).WithHint(auditBrokenHint)
 }
 
-// add verifies the next entry.
-func (c *auditChain) add(e wire.AuditEntry) error {
-	if c.head.Hash == "" {
+// verifyNext verifies the next entry.
+func (c *auditChain) verifyNext(e wire.AuditEntry) error {
+	if c.verifiedHead.Hash == "" {
 		if err := c.verifyFirst(e); err != nil {
 			return err
 		}
 	}
 
-	if e.Seq != c.head.Seq+1 {
-		return brokenChainError("found entry %d instead of entry %d", e.Seq, c.head.Seq+1)
+	if e.Seq != c.verifiedHead.Seq+1 {
+		return brokenChainError("found entry %d instead of entry %d", e.Seq, c.verifiedHead.Seq+1)
 	}
 
 	sum, ok := e.ComputeHash()
-	if e.Prev != c.head.Hash || !ok {
+	if e.Prev != c.verifiedHead.Hash || !ok {
 		return brokenChainError("entry %d does not contain the previous entry's hash", e.Seq)
 	}
 	if sum != e.Hash {
 		return brokenChainError("entry %d was modified", e.Seq)
 	}
-	if e.Seq == c.previousHead.Seq && e.Hash != c.previousHead.Hash {
+	if e.Seq == c.lastRunHead.Seq && e.Hash != c.lastRunHead.Hash {
 		return brokenChainError("entry %d has changed since the previous verification", e.Seq)
 	}
 
@@ -57,44 +57,44 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 		c.sawPruneEntry = c.sawPruneEntry || (err == nil && through >= c.lastPruned.Seq)
 	}
 
-	c.head = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}
+	c.verifiedHead = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}
 	return nil
 }
 
 // verifyFirst verifies that e is acceptable as the first entry of the log, which may have been pruned.
 func (c *auditChain) verifyFirst(e wire.AuditEntry) error {
-	c.head.Hash = wire.AuditGenesis
+	c.verifiedHead.Hash = wire.AuditGenesis
 	if e.Seq <= 1 {
 		return nil
 	}
 
 	c.lastPruned = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
-	c.head = c.lastPruned
+	c.verifiedHead = c.lastPruned
 	switch {
-	case c.previousHead.Seq == 0 || c.previousHead.Seq > c.lastPruned.Seq || c.previousHead == c.lastPruned:
+	case c.lastRunHead.Seq == 0 || c.lastRunHead.Seq > c.lastPruned.Seq || c.lastRunHead == c.lastPruned:
 		return nil
-	case c.previousHead.Seq == c.lastPruned.Seq:
-		return brokenChainError("entry %d has changed since the previous verification", c.previousHead.Seq)
+	case c.lastRunHead.Seq == c.lastPruned.Seq:
+		return brokenChainError("entry %d has changed since the previous verification", c.lastRunHead.Seq)
 	}
 
 	return fault.New(fault.Failure, "audit_pruned",
-		"the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.lastPruned.Seq, c.previousHead.Seq).
+		"the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.lastPruned.Seq, c.lastRunHead.Seq).
 		WithHint("if you need the removed entries, ask the operator for the exported file; to accept the log without them, run fleet audit verify --reset")
 }
 
 // verifyComplete verifies that the log is complete. "head" is the entry that the plane reports as its newest.
 func (c *auditChain) verifyComplete(head wire.AuditHead) error {
-	if c.head.Hash == "" {
-		c.head.Hash = wire.AuditGenesis // the log is empty
+	if c.verifiedHead.Hash == "" {
+		c.verifiedHead.Hash = wire.AuditGenesis // the log is empty
 	}
 
 	switch {
-	case c.head.Seq < c.previousHead.Seq:
-		return brokenChainError("it ends at entry %d, but the previous verification reached entry %d", c.head.Seq, c.previousHead.Seq)
-	case head.Seq == c.head.Seq && head.Seq > 0 && head.Hash != c.head.Hash:
+	case c.verifiedHead.Seq < c.lastRunHead.Seq:
+		return brokenChainError("it ends at entry %d, but the previous verification reached entry %d", c.verifiedHead.Seq, c.lastRunHead.Seq)
+	case head.Seq == c.verifiedHead.Seq && head.Seq > 0 && head.Hash != c.verifiedHead.Hash:
 		return brokenChainError("the last entry (%d) does not match the hash that the plane reports", head.Seq)
-	case head.Seq != c.head.Seq:
-		return brokenChainError("the plane reports entry %d as the last one, but the last entry it sent is %d", head.Seq, c.head.Seq)
+	case head.Seq != c.verifiedHead.Seq:
+		return brokenChainError("the plane reports entry %d as the last one, but the last entry it sent is %d", head.Seq, c.verifiedHead.Seq)
 	case c.lastPruned.Seq > 0 && !c.sawPruneEntry:
 		return brokenChainError("it begins at entry %d, and no entry records that earlier ones were removed", c.lastPruned.Seq+1)
 	}

@@ -51,10 +51,10 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 		"with a gap": {append(append([]wire.AuditEntry(nil), log[:2]...), log[3:]...),
 			wire.AuditHead{}, "found entry 4 instead of entry 3"},
 	} {
-		chain := auditChain{previousHead: c.known}
+		chain := auditChain{lastRunHead: c.known}
 		var err error
 		for _, e := range c.log {
-			if err = chain.add(e); err != nil {
+			if err = chain.verifyNext(e); err != nil {
 				break
 			}
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 type verifyOptions struct {
-	reset bool
+	ignoresLastRun bool
 }
 
 func verifyCommand() *command.Command {
@@ -26,7 +26,7 @@ verified the removed entries, or if you are verifying it for the first time.
 
 A plane that was restored from a backup is missing its latest entries. If you know that this
 caused the failure, use --reset to accept the current chain.`,
-		Flags: command.JSONFlags(true).With(command.Bool(&opts.reset, "reset", "ignore the result of the previous verification")),
+		Flags: command.JSONFlags(true).With(command.Bool(&opts.ignoresLastRun, "reset", "ignore the result of the previous verification")),
 		Run:   factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runVerify(ctx, c, opts) }),
 	}
 }
@@ -38,17 +38,17 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 	}
 
 	var chain auditChain
-	if !opts.reset {
-		chain.previousHead = plane.AuditHead()
+	if !opts.ignoresLastRun {
+		chain.lastRunHead = plane.AuditHead()
 	}
-	last, err := client.EachAuditEntry(ctx, planeclient.AuditFilter{}, func(e wire.AuditEntry, _ int) error { return chain.add(e) })
+	last, err := client.EachAuditEntry(ctx, planeclient.AuditFilter{}, func(e wire.AuditEntry, _ int) error { return chain.verifyNext(e) })
 	if err != nil {
 		return err
 	}
 	if err := chain.verifyComplete(last); err != nil {
 		return err
 	}
-	if err := plane.SetAuditHead(ctx, chain.head); err != nil {
+	if err := plane.SetAuditHead(ctx, chain.verifiedHead); err != nil {
 		return err
 	}
 	return printVerified(c.Call, chain)
@@ -56,9 +56,9 @@ func runVerify(ctx context.Context, c *factory.Call, opts verifyOptions) error {
 
 func printVerified(c *command.Call, chain auditChain) error {
 	if c.WantsJSON() {
-		doc := wire.AuditVerified{Schema: wire.SchemaVerified, OK: true, Head: chain.head}
-		if chain.previousHead.Seq > 0 {
-			doc.HeadBefore = &chain.previousHead
+		doc := wire.AuditVerified{Schema: wire.SchemaVerified, OK: true, Head: chain.verifiedHead}
+		if chain.lastRunHead.Seq > 0 {
+			doc.HeadBefore = &chain.lastRunHead
 		}
 		if chain.lastPruned.Seq > 0 {
 			doc.LastRemoved = &chain.lastPruned
@@ -67,14 +67,14 @@ func printVerified(c *command.Call, chain auditChain) error {
 	}
 
 	before := "first verification on this workstation"
-	if chain.previousHead.Seq > 0 {
-		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.previousHead.Seq)
+	if chain.lastRunHead.Seq > 0 {
+		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.lastRunHead.Seq)
 	}
 
 	if n := chain.lastPruned.Seq; n > 0 {
 		before += fmt.Sprintf("; the plane's operator removed the entries up to %d", n)
 	}
 
-	_, err := c.Stdout.Printf("%d entries, the chain is valid; %s\nhead %s\n", chain.head.Seq-chain.lastPruned.Seq, before, chain.head.Hash)
+	_, err := c.Stdout.Printf("%d entries, the chain is valid; %s\nhead %s\n", chain.verifiedHead.Seq-chain.lastPruned.Seq, before, chain.verifiedHead.Hash)
 	return err
 }

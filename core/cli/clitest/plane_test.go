@@ -84,7 +84,7 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 	}
 
 	p.pin = doc.CAPin
-	if p.roots, err = planeclient.VerifyPin(ctx, p.url, doc.CAPin); err != nil {
+	if p.roots, err = planeclient.FetchPinnedRoot(ctx, p.url, doc.CAPin); err != nil {
 		return nil, err
 	}
 

@@ -26,26 +26,26 @@ func Candidates(ctx context.Context, call *command.Call, s command.CompletionSlo
 	c := factory.CallOf(call)
 	argument := s.Flag == ""
 	switch {
-	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c.Call):
+	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachineSelection(c.Call):
 		return completeLabels(ctx, c, s.TypedPrefix), false
 	case argument && s.Command == "cp":
 		return completeCopyArg(ctx, c, s.TypedPrefix)
 	case s.PlaceholderIncludesAny("MACHINE:PATH"):
-		return completeRemotePath(ctx, c, s.TypedPrefix), false
+		return completeMachineAndPath(ctx, c, s.TypedPrefix), false
 	case s.PlaceholderIncludesAny("MACHINE", "MACHINES", "USER@MACHINE"):
 		return slices.DeleteFunc(completeMachines(ctx, c, s.TypedPrefix, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
 	case s.PlaceholderIncludesAny("ORDER"), s.Flag == "batch":
-		return completeOrders(ctx, c), false
+		return completeBatchIDs(ctx, c), false
 	case s.PlaceholderIncludesAny("PERSON"), s.PlaceholderIncludesAny("NAME") && takesPersonName(s.Command):
 		return completePeople(ctx, c), false
 	case s.PlaceholderIncludesAny("FINGERPRINT") && s.Flag != "team-admin":
-		return completeKeys(ctx, c, s.Command), false
+		return completeKeyFingerprints(ctx, c, s.Command), false
 	case s.PlaceholderIncludesAny("SESSION"):
 		return completeSessions(ctx, c), false
 	case s.PlaceholderIncludesAny("WORKSPACE"), s.PlaceholderIncludesAny("NAME") && strings.HasPrefix(s.Command, "workspace "):
 		return completeWorkspaces(ctx, c), false
 	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // remote directories, so local paths would be wrong
-		paths := completePaths(ctx, c, c.Arg(0), "", s.TypedPrefix)
+		paths := completePathsOnMachine(ctx, c, c.Arg(0), "", s.TypedPrefix)
 		return slices.DeleteFunc(paths, func(p command.Candidate) bool { return !strings.HasSuffix(p.Word, "/") }), false
 	case s.PlaceholderIncludesAny("HOST"):
 		for _, l := range reach.StoredLinks(c) {
@@ -64,8 +64,8 @@ func Candidates(ctx context.Context, call *command.Call, s command.CompletionSlo
 	return found, s.PlaceholderIncludesAny("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
 }
 
-// hasMachines reports whether the command line already names machines, by an argument or by a selector.
-func hasMachines(c *command.Call) bool {
+// hasMachineSelection reports whether the command line already names machines, by an argument or by a selector.
+func hasMachineSelection(c *command.Call) bool {
 	return len(c.Args) > 0 || c.FirstGivenFlag(fanout.SelectionFlags()) != ""
 }
 
@@ -92,7 +92,7 @@ func fetchCompletions(
 // completeMachines returns the matching machine names with suffix appended. If the plane does not answer, the
 // names come from the local links.
 func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix string) (found []command.Candidate) {
-	names, err := fetchCompletions(ctx, c, (*planeclient.Client).Names, prefix)
+	names, err := fetchCompletions(ctx, c, (*planeclient.Client).CompleteMachineNames, prefix)
 	if err != nil {
 		for _, l := range reach.StoredLinks(c) {
 			names = append(names, l.MachineName)
@@ -112,7 +112,7 @@ func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix strin
 func completeLabels(ctx context.Context, c *factory.Call, word string) (found []command.Candidate) {
 	start := strings.LastIndexByte(word, ',') + 1
 	term := word[start:]
-	labels, _ := fetchCompletions(ctx, c, (*planeclient.Client).Labels, strings.Replace(term, "!=", "=", 1))
+	labels, _ := fetchCompletions(ctx, c, (*planeclient.Client).CompleteLabels, strings.Replace(term, "!=", "=", 1))
 	for _, label := range labels {
 		key, value, _ := strings.Cut(label, "=")
 		switch {
@@ -127,10 +127,10 @@ func completeLabels(ctx context.Context, c *factory.Call, word string) (found []
 	return found
 }
 
-// completeRemotePath completes MACHINE:PATH.
-func completeRemotePath(ctx context.Context, c *factory.Call, word string) []command.Candidate {
+// completeMachineAndPath completes MACHINE:PATH.
+func completeMachineAndPath(ctx context.Context, c *factory.Call, word string) []command.Candidate {
 	if machine, path, ok := strings.Cut(word, ":"); ok {
-		return completePaths(ctx, c, machine, machine+":", path)
+		return completePathsOnMachine(ctx, c, machine, machine+":", path)
 	}
 	return completeMachines(ctx, c, word, ":")
 }
@@ -140,7 +140,7 @@ func completeRemotePath(ctx context.Context, c *factory.Call, word string) []com
 // both the matching machines and the matching files.
 func completeCopyArg(ctx context.Context, c *factory.Call, word string) (found []command.Candidate, files bool) {
 	if file.MachineOfPath(word) != "" {
-		return completeRemotePath(ctx, c, word), false
+		return completeMachineAndPath(ctx, c, word), false
 	}
 	if strings.Contains(word, "/") {
 		return nil, true

@@ -61,8 +61,8 @@ const (
 	maxResolvedSymlinks = 2
 )
 
-// completePaths returns the remote paths that start with the typed text. It prepends "lead" to each result.
-func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed string) (found []command.Candidate) {
+// completePathsOnMachine returns the remote paths that start with the typed text. It prepends "lead" to each result.
+func completePathsOnMachine(ctx context.Context, c *factory.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
 	var workDir reach.WorkDirFlags
@@ -79,7 +79,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 		}
 
 		types, size := map[string]string{}, 0
-		err := a.List(ctx, dir, func(f wire.FileInfo) error {
+		err := a.ListDir(ctx, dir, func(f wire.FileInfo) error {
 			if matchesTypedName(string(f.Name), start) {
 				types[string(f.Name)] = f.Type
 				size += len(f.Name) + len(f.Type)

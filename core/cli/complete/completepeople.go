@@ -30,10 +30,10 @@ func withPlaneClient(ctx context.Context, c *factory.Call, ask func(context.Cont
 	ask(ctx, p, client)
 }
 
-// completeOrders returns the IDs of recent batches. A colleague's batch is returned as USER:ID.
-func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candidate) {
+// completeBatchIDs returns the IDs of recent batches. A colleague's batch is returned as USER:ID.
+func completeBatchIDs(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
-		batches, _ := client.Batches(ctx, "")
+		batches, _ := client.BatchesWithID(ctx, "")
 		for _, b := range batches {
 			word := b.ID
 			if b.Submitter != p.Login().Person() {
@@ -45,8 +45,8 @@ func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candi
 	return found
 }
 
-// keyHolders returns the names of the users at the plane and in the team, by the fingerprints of their keys.
-func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
+// namesByFingerprint returns the names of the users at the plane and in the team, by the fingerprints of their keys.
+func namesByFingerprint(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
 	holders := map[string]string{}
 	list, _ := client.Persons(ctx)
 	for _, person := range list.Persons {
@@ -68,24 +68,24 @@ func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 
 func completePeople(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
-		for _, name := range slices.Compact(slices.Sorted(maps.Values(keyHolders(ctx, p, client)))) {
+		for _, name := range slices.Compact(slices.Sorted(maps.Values(namesByFingerprint(ctx, p, client)))) {
 			found = append(found, command.Candidate{Word: name})
 		}
 	})
 	return found
 }
 
-// completeKeys returns the keys of the user that the first argument names. For fleet signers, it returns the signers
+// completeKeyFingerprints returns the keys of the user that the first argument names. For fleet signers, it returns the signers
 // of the named machines, or else everybody's keys.
-func completeKeys(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
+func completeKeyFingerprints(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
 	withPlaneClient(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
-		holders := keyHolders(ctx, p, client)
+		holders := namesByFingerprint(ctx, p, client)
 		keys := slices.Sorted(maps.Keys(holders))
 		switch {
 		case takesPersonName(name):
 			keys = slices.DeleteFunc(keys, func(key string) bool { return holders[key] != c.Arg(0) })
 		case len(c.Args) > 0:
-			keys = signersOf(ctx, client, c.Args)
+			keys = machineSignerFingerprints(ctx, client, c.Args)
 		}
 		for _, key := range keys {
 			found = append(found, command.Candidate{Word: key, Description: holders[key]})
@@ -95,15 +95,15 @@ func completeKeys(ctx context.Context, c *factory.Call, name string) (found []co
 	return found
 }
 
-func signersOf(ctx context.Context, client *planeclient.Client, words []string) (keys []string) {
+func machineSignerFingerprints(ctx context.Context, client *planeclient.Client, words []string) (keys []string) {
 	words = slices.DeleteFunc(slices.Clone(words), func(word string) bool { return wire.CheckName(word) != nil && !wire.IsMachineID(word) })
-	machines, _ := client.Resolve(ctx, words)
+	machines, _ := client.ResolveMachines(ctx, words)
 	var ids []string
 	for _, m := range machines {
 		ids = append(ids, m.ID)
 	}
 
-	reports, _ := client.Signers(ctx, ids)
+	reports, _ := client.ReportedSigners(ctx, ids)
 	for _, report := range reports {
 		for _, signer := range report.Signers {
 			keys = append(keys, signer.Fingerprint)

@@ -13,7 +13,7 @@ import (
 
 type copyFromOptions struct {
 	locationOptions
-	signKey string
+	signKeyFile string
 }
 
 func copyFromCommand() *command.Command {
@@ -32,7 +32,7 @@ removed after the move can reappear; remove it again with fleet release rm.`,
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.url},
-		Flags:      opts.flags().With(keyring.SignKeyFlag(&opts.signKey)),
+		Flags:      opts.flags().With(keyring.SignKeyFlag(&opts.signKeyFile)),
 		Run:        factory.AdaptRun(opts.run),
 	})
 }
@@ -61,14 +61,14 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 		return fault.Usagef("%s is the current depot; name the previous one", opts.url)
 	}
 
-	key := factory.SigningKey(c, plane, opts.signKey)
+	key := factory.SigningKey(c, plane, opts.signKeyFile)
 	defer key.Close()
 
-	m := &depotMove{call: c, plane: plane, key: key, from: from, to: *to}
-	if err := m.copy(ctx); err != nil {
+	m := &depotMove{call: c, plane: plane, signingKey: key, from: from, to: *to}
+	if err := m.copyReleasesAndRecords(ctx); err != nil {
 		return err
 	}
-	if len(m.lastCopy.Completed) == 0 {
+	if len(m.lastCopyResult.Completed) == 0 {
 		c.Notef("no releases to copy from %s", opts.url)
 	}
 

@@ -17,7 +17,7 @@ import (
 
 // Command returns fleet depot.
 func Command(b installenv.Build) *command.Command {
-	serve := serveflag.Command(runServe)
+	serve := serveflag.Command(execDepotd)
 	serve.SkipsSetup = true
 	return &command.Command{
 		Name:    "depot",
@@ -57,8 +57,8 @@ func runForget(_ context.Context, c *factory.Call) error {
 	return c.Factory.QueueTeamChange(localstate.DepotChange)
 }
 
-// runServe replaces this process with depotd.
-func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error {
+// execDepotd replaces this process with depotd.
+func execDepotd(_ context.Context, _ *command.Call, opts *serveflag.Options) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err

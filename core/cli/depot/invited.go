@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// UseInvited sets up the depot that an invitation names: it registers the login key there, tests the depot and selects
+// SetUpFromInvitation sets up the depot that an invitation names: it registers the login key there, tests the depot and selects
 // it. If the team already uses a different depot, it keeps that one and returns false.
-func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
+func SetUpFromInvitation(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	location := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
 	d, err := c.Factory.OpenDepot(location)
 	if err != nil {
@@ -39,5 +39,5 @@ func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, i
 		return v.Settings.Depot.Location() == location, nil
 	}
 
-	return true, saveChoice(c, plane, location)
+	return true, saveDepotChoice(c, plane, location)
 }

@@ -71,8 +71,8 @@ func (opts *locationOptions) bucketLocation(name string, getenv func(string) str
 	return location, nil
 }
 
-// argsFor is the inverse of locationOptions.location.
-func argsFor(location depot.Location) []string {
+// locationArgs is the inverse of locationOptions.location.
+func locationArgs(location depot.Location) []string {
 	args := []string{location.URL}
 	if location.Bucket != "" {
 		args = []string{"s3://" + path.Join(location.Bucket, location.Prefix), "--endpoint", location.URL, "--region", location.Region}

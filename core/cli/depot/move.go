@@ -25,23 +25,23 @@ const copyReservationLifetime = 24 * time.Hour
 
 // depotMove is a change from one depot to another.
 type depotMove struct {
-	call     *factory.Call
-	plane    *localstate.Plane
-	key      batch.Key
-	from, to depot.Location
-	lastCopy storage.CopyResult // the result of the latest copy
+	call           *factory.Call
+	plane          *localstate.Plane
+	signingKey     batch.Key
+	from, to       depot.Location
+	lastCopyResult storage.CopyResult // the result of the latest copy
 }
 
-// previousDepot returns the team's depot, or else the user's, or nil.
-func (m *depotMove) previousDepot() (*depot.Location, error) {
+// configuredDepot returns the team's depot, or else the user's, or nil.
+func (m *depotMove) configuredDepot() (*depot.Location, error) {
 	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		return new(v.Settings.Depot.Location()), nil
 	}
 	return m.call.Factory.Dirs.Depot()
 }
 
-// mayMoveTeam is false for a member who can only follow an administrator's choice.
-func (m *depotMove) mayMoveTeam() bool {
+// mayChangeTeamDepot is false for a member who can only follow an administrator's choice.
+func (m *depotMove) mayChangeTeamDepot() bool {
 	v := m.plane.Team()
 	if !v.Mode().HasChain() {
 		return true
@@ -60,8 +60,8 @@ func (m *depotMove) shareWithTeam(ctx context.Context) {
 	}
 }
 
-// copy copies the releases and batch records that m.to is missing.
-func (m *depotMove) copy(ctx context.Context) error {
+// copyReleasesAndRecords copies the releases and batch records that m.to is missing.
+func (m *depotMove) copyReleasesAndRecords(ctx context.Context) error {
 	from, err := m.call.Factory.OpenDepot(m.from)
 	if err != nil {
 		return err
@@ -76,12 +76,12 @@ func (m *depotMove) copy(ctx context.Context) error {
 
 	v := m.plane.Team()
 	bar := &progressBar{call: m.call.Call}
-	m.lastCopy, err = storage.Copy{
+	m.lastCopyResult, err = storage.Copy{
 		From: from.Shelf(string(v.Chain.Identity)),
 		To:   to.Shelf(string(v.Chain.Identity)),
 		Reserve: func() (depot.Reservation, error) {
 			need := depot.ReserveOptions{Until: time.Now().Add(copyReservationLifetime), SlotLimitBytes: depot.MaxObject}
-			return batch.Reserve(ctx, batchcmd.Printer(m.call.Call), to, m.key, need)
+			return batch.Reserve(ctx, batchcmd.NewStderrPrinter(m.call.Call), to, m.signingKey, need)
 		},
 		FreeBytes:    func() int64 { return freeBytes(ctx, to) },
 		RecordExpiry: func(item depot.ShelfItem, file []byte) time.Time { return batch.RecordExpiry(v, from.Key, item, file) },
@@ -89,8 +89,8 @@ func (m *depotMove) copy(ctx context.Context) error {
 	}.Run(ctx)
 	bar.erase()
 
-	if len(m.lastCopy.Completed) > 0 {
-		m.call.Notef("copied releases: %s", strings.Join(m.lastCopy.Completed, ", "))
+	if len(m.lastCopyResult.Completed) > 0 {
+		m.call.Notef("copied releases: %s", strings.Join(m.lastCopyResult.Completed, ", "))
 	}
 	return localstate.WrapDepotError(err)
 }
@@ -109,8 +109,8 @@ func (m *depotMove) warnOfUncopied(cause error) {
 	c := m.call
 	c.Notef("fleet: warning: cannot copy all releases and batch records: %s", fault.Of(cause).Msg)
 
-	releases := m.lastCopy.Unfinished
-	if !m.lastCopy.SourceListed {
+	releases := m.lastCopyResult.Unfinished
+	if !m.lastCopyResult.SourceListed {
 		known, _, _ := storage.ReadSeenRevisions(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
 		releases = slices.Sorted(maps.Keys(known))
 	}
@@ -118,11 +118,11 @@ func (m *depotMove) warnOfUncopied(cause error) {
 		c.Notef("fleet: releases that the new depot may be missing: %s", strings.Join(releases, ", "))
 	}
 
-	c.Notef("hint: to finish the copy later, run: %s", m.copyCommand())
+	c.Notef("hint: to finish the copy later, run: %s", m.copyFromCommandLine())
 }
 
-func (m *depotMove) copyCommand() string {
-	return "fleet depot copy-from " + command.Quote(argsFor(m.from)...)
+func (m *depotMove) copyFromCommandLine() string {
+	return "fleet depot copy-from " + command.Quote(locationArgs(m.from)...)
 }
 
 // followUpNotes returns the notes that follow a move. It never recommends an abandoned depot, which is dead or may be compromised.
@@ -138,10 +138,10 @@ func (m *depotMove) followUpNotes(isAbandoned, usedGit bool) []string {
 
 	notes[0] += ", so keep it until they finish"
 	if losesRelays {
-		notes = append(notes, "hint: to keep relaying through the previous depot, run: fleet depot use "+command.Quote(argsFor(m.from)...)+" --for-meetings")
+		notes = append(notes, "hint: to keep relaying through the previous depot, run: fleet depot use "+command.Quote(locationArgs(m.from)...)+" --for-meetings")
 	}
 	if usedGit {
-		notes = append(notes, "hint: colleagues and jobs publish to the previous depot until they pull; after they all have, run: "+m.copyCommand())
+		notes = append(notes, "hint: colleagues and jobs publish to the previous depot until they pull; after they all have, run: "+m.copyFromCommandLine())
 	}
 
 	return notes

@@ -19,19 +19,19 @@ import (
 type depotDoc struct {
 	Schema string `json:"schema"`
 	depot.Location
-	Reader string `json:"reader"` // this workstation's public age key
+	ReaderPublicKey string `json:"reader"` // this workstation's public age key
 	// Uploads is set only by fleet depot use, for a bucket.
 	Uploads s3.UploadMethod `json:"uploads,omitempty"`
-	// Usage and Files are set only by fleet depot show, for a built-in depot that answers.
-	Usage *depot.Usage `json:"usage,omitempty"`
-	Files []keptFiles  `json:"files,omitempty"`
+	// Usage and KeptFiles are set only by fleet depot show, for a built-in depot that answers.
+	Usage     *depot.Usage `json:"usage,omitempty"`
+	KeptFiles []keptFiles  `json:"files,omitempty"`
 }
 
 // keptFiles describes an upload from this workstation that the depot still has.
 type keptFiles struct {
-	Batch     string    `json:"batch"`
+	BatchID   string    `json:"batch"`
 	SizeBytes int64     `json:"size_bytes"`
-	Until     wire.Time `json:"until"`
+	KeptUntil wire.Time `json:"until"`
 }
 
 const schemaDepot = "fleet.depot/v1"
@@ -63,7 +63,7 @@ func runShow(ctx context.Context, c *factory.Call) error {
 
 	doc := depotDoc{Location: *location}
 	if location.Bucket == "" {
-		if err := doc.addUsage(ctx, c); err != nil {
+		if err := doc.freeFilesAndAddUsage(ctx, c); err != nil {
 			c.Notef("fleet: cannot get the depot's usage: %s", err)
 		}
 	}
@@ -71,7 +71,7 @@ func runShow(ctx context.Context, c *factory.Call) error {
 	return printDepot(c, doc)
 }
 
-func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
+func (doc *depotDoc) freeFilesAndAddUsage(ctx context.Context, c *factory.Call) error {
 	d, err := c.Factory.OpenDepot(doc.Location)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
 		}
 		for _, u := range finder.Store.Uploads(d) {
 			if u.Files != nil {
-				doc.Files = append(doc.Files, keptFiles{u.Batch, u.Files.SizeBytes, wire.Time{Time: u.Until}})
+				doc.KeptFiles = append(doc.KeptFiles, keptFiles{u.Batch, u.Files.SizeBytes, wire.Time{Time: u.Until}})
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	}
 
 	doc.Schema = schemaDepot
-	doc.Reader = key.PublicKey()
+	doc.ReaderPublicKey = key.PublicKey()
 	if c.WantsJSON() {
 		return c.PrintJSON(doc)
 	}
@@ -117,7 +117,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(doc.Bucket, doc.Prefix), doc.URL, doc.Region)
 	}
 
-	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.Reader)
+	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.ReaderPublicKey)
 	if doc.Uploads.UsesPut() {
 		c.Stdout.Printf("upload  by presigned PUT, so nothing limits the size of a machine's objects\n")
 	}
@@ -132,9 +132,9 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 		}
 	}
 
-	for _, f := range doc.Files {
+	for _, f := range doc.KeptFiles {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
-			printable.Size(f.SizeBytes), f.Until.Display(), command.Quote("fleet", "order", "cancel", f.Batch))
+			printable.Size(f.SizeBytes), f.KeptUntil.Display(), command.Quote("fleet", "order", "cancel", f.BatchID))
 	}
 
 	return err

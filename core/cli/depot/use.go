@@ -19,9 +19,9 @@ import (
 
 type useOptions struct {
 	locationOptions
-	signKey   string
-	noCopy    bool
-	forRelays bool
+	signKeyFile   string
+	noCopy        bool
+	onlyForRelays bool
 }
 
 func useCommand(b installenv.Build) *command.Command {
@@ -52,8 +52,8 @@ differ.`,
 		Positional: []*string{&opts.url},
 		Flags: command.JSONFlags(false).With(opts.flags()...).With(
 			command.Bool(&opts.noCopy, "no-copy", "do not copy the releases, as when you leave a compromised depot"),
-			command.Bool(&opts.forRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
-			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
+			command.Bool(&opts.onlyForRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
+			command.String(&opts.signKeyFile, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
@@ -70,10 +70,10 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	key := factory.SigningKey(e.Call, plane, opts.signKey)
+	key := factory.SigningKey(e.Call, plane, opts.signKeyFile)
 	defer key.Close()
 
-	if opts.forRelays {
+	if opts.onlyForRelays {
 		return useForRelays(ctx, c, location, key)
 	}
 
@@ -86,7 +86,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return localstate.WrapDepotError(err)
 	}
-	if err := opts.switchTo(ctx, &depotMove{call: c, plane: plane, key: key, to: location}); err != nil {
+	if err := opts.switchAndMigrate(ctx, &depotMove{call: c, plane: plane, signingKey: key, to: location}); err != nil {
 		return err
 	}
 
@@ -99,15 +99,15 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	return printDepot(c, depotDoc{Location: location, Uploads: d.UploadMethod()})
 }
 
-// switchTo selects m.to. If that moves the team, it brings the releases along.
-func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
+// switchAndMigrate selects m.to. If that moves the team, it brings the releases along.
+func (opts *useOptions) switchAndMigrate(ctx context.Context, m *depotMove) error {
 	c := m.call
-	from, err := m.previousDepot()
+	from, err := m.configuredDepot()
 	if err != nil {
 		return err
 	}
-	if from == nil || !m.mayMoveTeam() {
-		return saveChoice(c, m.plane, m.to)
+	if from == nil || !m.mayChangeTeamDepot() {
+		return saveDepotChoice(c, m.plane, m.to)
 	}
 	m.from = *from
 
@@ -115,9 +115,9 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	copies := mode.HasChain() && !opts.noCopy // releases require a chain
 	if isSameDepot(m.from, m.to) {
 		if copies && m.from.URL != m.to.URL {
-			c.Notef("hint: the pin is unchanged, so fleet copies nothing; if the previous depot has newer releases, run: %s", m.copyCommand())
+			c.Notef("hint: the pin is unchanged, so fleet copies nothing; if the previous depot has newer releases, run: %s", m.copyFromCommandLine())
 		}
-		return saveChoice(c, m.plane, m.to)
+		return saveDepotChoice(c, m.plane, m.to)
 	}
 
 	usedGit := mode.HasChain() && !mode.InDepot()
@@ -125,9 +125,9 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	if mode.InDepot() && m.to.Bucket == "" {
 		// Once the new depot has the team's directory, it serves the copies only to members. The exchange also shows
 		// whether a colleague has already moved the team.
-		copyErr = team.SyncDirectoryAt(ctx, factory.TeamDeps(c, m.plane, opts.signKey), m.to)
-		if now, _ := m.previousDepot(); now != nil && *now == m.to {
-			return saveChoice(c, m.plane, m.to)
+		copyErr = team.SyncDirectoryAt(ctx, factory.TeamDeps(c, m.plane, opts.signKeyFile), m.to)
+		if now, _ := m.configuredDepot(); now != nil && *now == m.to {
+			return saveDepotChoice(c, m.plane, m.to)
 		}
 	}
 
@@ -136,20 +136,20 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 		copyErr = err // do not wait for it again
 	}
 	if copies && copyErr == nil {
-		copyErr = m.copy(ctx)
+		copyErr = m.copyReleasesAndRecords(ctx)
 	}
 	if ctx.Err() != nil {
 		c.Notef("fleet: the depot was not changed; to continue, run the command again")
 		return ctx.Err()
 	}
 
-	if err := saveChoice(c, m.plane, m.to); err != nil {
+	if err := saveDepotChoice(c, m.plane, m.to); err != nil {
 		return err
 	}
 	m.shareWithTeam(ctx)
 
 	if copies && copyErr == nil { // a colleague may have published meanwhile
-		copyErr = m.copy(ctx)
+		copyErr = m.copyReleasesAndRecords(ctx)
 	}
 	if copies && copyErr != nil {
 		m.warnOfUncopied(copyErr)
@@ -163,8 +163,8 @@ func (opts *useOptions) switchTo(ctx context.Context, m *depotMove) error {
 	return ctx.Err()
 }
 
-// saveChoice stores the choice for this workstation, and for the plane's team if it has one.
-func saveChoice(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
+// saveDepotChoice stores the choice for this workstation, and for the plane's team if it has one.
+func saveDepotChoice(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
 	if err := c.Factory.Dirs.SaveDepot(location); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func useForRelays(ctx context.Context, c *factory.Call, location depot.Location,
 	if location.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
-	if _, err := batch.ReserveRelays(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(location), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveRelays(ctx, batchcmd.NewStderrPrinter(c.Call), c.Factory.DepotClient(location), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
 	if err := c.Factory.Dirs.SaveRelayDepot(&location); err != nil {
@@ -192,7 +192,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	reservation, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObject})
+	reservation, err := batch.Reserve(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}

@@ -10,10 +10,10 @@ import (
 )
 
 type catOptions struct {
-	path     remotePath
-	offset   int64
-	bytes    int64
-	bytesSet bool
+	path        remotePath
+	offset      int64
+	maxBytes    int64
+	maxBytesSet bool
 }
 
 func catCommand(via reach.Reach) *command.Command {
@@ -27,7 +27,7 @@ func catCommand(via reach.Reach) *command.Command {
 		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Int(&opts.offset, "from", 0, "start at byte `N`"),
-			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").TrackSet(&opts.bytesSet),
+			command.Int(&opts.maxBytes, "bytes", -1, "print at most `N` bytes").TrackSet(&opts.maxBytesSet),
 			opts.path.workspace.Flag(),
 			command.JSONErrorsFlag(),
 		},
@@ -43,21 +43,21 @@ func (opts *catOptions) check(c *command.Call) error {
 	if opts.offset < 0 {
 		return fault.Usagef("--from must be at least 0, not %d", opts.offset)
 	}
-	if opts.bytesSet && opts.bytes < 0 {
-		return fault.Usagef("--bytes must be at least 0, not %d", opts.bytes)
+	if opts.maxBytesSet && opts.maxBytes < 0 {
+		return fault.Usagef("--bytes must be at least 0, not %d", opts.maxBytes)
 	}
-	return opts.path.checkNamesFile(c)
+	return opts.path.checkPathNotEmpty(c)
 }
 
 func runCat(ctx context.Context, c *factory.Call, via reach.Reach, opts catOptions) error {
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
-	agent, path, err := opts.path.open(ctx, c, via)
+	agent, path, err := opts.path.connectAndResolve(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
-	_, err = agent.Read(ctx, path, opts.offset, opts.bytes, c.Stdout.Raw())
+	_, err = agent.ReadFile(ctx, path, opts.offset, opts.maxBytes, c.Stdout.Raw())
 	return quietOnClosedPipe(err)
 }

@@ -56,7 +56,7 @@ func parseCopyArgs(args []string, bySelector, recursive bool) (sources []copyArg
 	sourceArgs := args[:len(args)-1]
 	dst = parseCopyArg(args[len(args)-1])
 	if bySelector {
-		if dst, err = selectedDestination(dst); err != nil {
+		if dst, err = parseSelectorDestination(dst); err != nil {
 			return nil, dst, err
 		}
 	}
@@ -78,8 +78,8 @@ func parseCopyArgs(args []string, bySelector, recursive bool) (sources []copyArg
 	return sources, dst, nil
 }
 
-// checkSelectedSources returns an error if a source has the form :PATH, although a selector chooses only destinations.
-func checkSelectedSources(c *command.Call) error {
+// rejectSelectorSources returns an error if a source has the form :PATH, although a selector chooses only destinations.
+func rejectSelectorSources(c *command.Call) error {
 	last := len(c.Args) - 1
 	sources := slices.DeleteFunc(slices.Clone(c.Args[:last]), func(word string) bool { return !strings.HasPrefix(word, ":") })
 	if len(sources) == 0 {
@@ -88,13 +88,13 @@ func checkSelectedSources(c *command.Call) error {
 
 	hint := "name one machine as the source: " + command.Quote("MACHINE"+sources[0])
 	if dst := c.Args[last]; parseCopyArg(dst).isLocal() && !strings.HasPrefix(dst, ":") {
-		hint = "to save each machine's files in its own subdirectory, run: " + fetchCommand(c, sources, dst) + "\nor " + hint
+		hint = "to save each machine's files in its own subdirectory, run: " + runFetchCommandLine(c, sources, dst) + "\nor " + hint
 	}
 	return fault.Usagef("cannot copy from %q: a selector can choose only destination machines", sources[0]).WithHint("%s", hint)
 }
 
-// fetchCommand returns the fleet run command that downloads the sources from the selected machines.
-func fetchCommand(c *command.Call, sources []string, dir string) string {
+// runFetchCommandLine returns the fleet run command that downloads the sources from the selected machines.
+func runFetchCommandLine(c *command.Call, sources []string, dir string) string {
 	changes := []command.RerunChange{
 		fanout.AsRunCommand(),
 		command.WithArgs("without SRC and DST", nil),
@@ -106,8 +106,8 @@ func fetchCommand(c *command.Call, sources []string, dir string) string {
 	return c.RerunCommand(append(changes, command.WithFlagValue("to", dir))...)
 }
 
-// selectedDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.
-func selectedDestination(dst copyArg) (copyArg, error) {
+// parseSelectorDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.
+func parseSelectorDestination(dst copyArg) (copyArg, error) {
 	path, ok := strings.CutPrefix(dst.raw, ":")
 	if !ok {
 		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.raw).
@@ -122,7 +122,7 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	if src.isLocal() && dst.isLocal() {
 		return fault.Usagef("neither %q nor %q is on a machine", src.raw, dst.raw).WithHint("write MACHINE:PATH for a file on a machine")
 	}
-	if err := cmp.Or(src.checkForm(), dst.checkForm()); err != nil {
+	if err := cmp.Or(src.checkSyntax(), dst.checkSyntax()); err != nil {
 		return err
 	}
 
@@ -130,13 +130,13 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	case src.isLocal():
 		source, err := filecopy.OpenSource(filecopy.LocalFS{}, src.path, recursive)
 		if err != nil {
-			return localError(err)
+			return classifyLocalError(err)
 		}
 		source.Close()
 	case dst.isLocal():
 		destination, err := filecopy.OpenDestination(filecopy.LocalFS{}, dst.path, src.base(), "")
 		if err != nil {
-			return localError(err)
+			return classifyLocalError(err)
 		}
 		destination.Close()
 	}
@@ -144,7 +144,7 @@ func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	return nil
 }
 
-func (p copyArg) checkForm() error {
+func (p copyArg) checkSyntax() error {
 	switch {
 	case p.isLocal() && p.path == "":
 		return fault.Usagef("a path is empty")
@@ -154,10 +154,10 @@ func (p copyArg) checkForm() error {
 	return lookup.CheckNameOrID(p.machine)
 }
 
-// localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
+// classifyLocalError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
 // for things that are missing at the plane or on a machine.
-func localError(err error) error {
-	final := permanentError(err)
+func classifyLocalError(err error) error {
+	final := permanentErrorOrNil(err)
 	if final == nil {
 		return err
 	}

@@ -32,9 +32,9 @@ func TestGroupSize(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var transfers []*transfer
 			for word := range strings.FieldsSeq(c.sources) {
-				transfers = append(transfers, &transfer{src: copyEnd{copyArg: parseCopyArg(word)}, isResuming: word == "unfinished"})
+				transfers = append(transfers, &transfer{src: copyEndpoint{copyArg: parseCopyArg(word)}, isResuming: word == "unfinished"})
 			}
-			if got := groupSize(transfers); got != c.want {
+			if got := groupablePrefixLen(transfers); got != c.want {
 				t.Errorf("got %d, want %d", got, c.want)
 			}
 		})
@@ -44,7 +44,7 @@ func TestGroupSize(t *testing.T) {
 func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	group := &transfer{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		group.items = append(group.items, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolvedPath: name}})
+		group.groupItems = append(group.groupItems, &transfer{src: copyEndpoint{copyArg: copyArg{path: name}, resolvedPath: name}})
 	}
 
 	for _, attempt := range []struct {
@@ -66,9 +66,9 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 		group.resetToCheckpoint()
 
 		var got wire.Copy
-		group.addTo(&got, filecopy.Result{})
-		if len(group.items) != attempt.items || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
-			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.items), got)
+		group.addToSummary(&got, filecopy.Result{})
+		if len(group.groupItems) != attempt.items || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
+			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.groupItems), got)
 		}
 	}
 }
@@ -86,8 +86,8 @@ func TestRetryWaitsForCheckpoint(t *testing.T) {
 		{"older agent", refusal(wire.CodeBadRequest), true, false},
 		{"no permission", refusal(wire.CodeForbidden), false, true},
 	} {
-		err := checkpointError(c.err)
-		if (err == nil) != c.starts || (permanentError(err) != nil) != c.givesUp {
+		err := checkpointFetchError(c.err)
+		if (err == nil) != c.starts || (permanentErrorOrNil(err) != nil) != c.givesUp {
 			t.Errorf("%s: got %v", c.name, err)
 		}
 	}

@@ -295,11 +295,11 @@ func (m *copyModel) run() (*wire.Copy, error) {
 	agent, stop := m.startAgent()
 	defer stop()
 
-	end := func(path string, isLocal bool) copyEnd {
+	end := func(path string, isLocal bool) copyEndpoint {
 		if isLocal {
-			return copyEnd{copyArg: parseCopyArg(path), resolvedPath: path}
+			return copyEndpoint{copyArg: parseCopyArg(path), resolvedPath: path}
 		}
-		return copyEnd{copyArg: parseCopyArg("box:" + path), resolvedPath: path, agent: agent}
+		return copyEndpoint{copyArg: parseCopyArg("box:" + path), resolvedPath: path, agent: agent}
 	}
 	dst := end(m.to, m.route == "download")
 	dst.placement = wire.TreeInside
@@ -310,7 +310,7 @@ func (m *copyModel) run() (*wire.Copy, error) {
 	for _, source := range m.sources {
 		src := end(m.from+"/"+source, m.route == "upload")
 		cp.sources = append(cp.sources, src.copyArg)
-		transfers = append(transfers, cp.transferOf(src, dst))
+		transfers = append(transfers, cp.newTransfer(src, dst))
 	}
 
 	summary := cp.emptySummary()

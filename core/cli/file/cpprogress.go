@@ -21,8 +21,8 @@ type copyProgress struct {
 	startedAt time.Time
 
 	// The goroutine that draws the progress bar reads these fields.
-	size         atomic.Int64 // total bytes when copying only files; negative if unknown
-	files, bytes atomic.Int64
+	totalBytes               atomic.Int64 // total bytes when copying only files; negative if unknown
+	copiedFiles, copiedBytes atomic.Int64
 
 	mu        sync.Mutex
 	container *mpb.Progress
@@ -31,7 +31,7 @@ type copyProgress struct {
 
 func newCopyProgress(c *command.Call) *copyProgress {
 	p := &copyProgress{}
-	p.size.Store(-1)
+	p.totalBytes.Store(-1)
 	if command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !cmdflags.GlobalsOf(c).Verbose && !c.WantsJSON() {
 		p.w = c.Stderr.Raw()
 	}
@@ -39,20 +39,20 @@ func newCopyProgress(c *command.Call) *copyProgress {
 }
 
 // setTotal sets the size of the copy, which is known only if no directory is copied.
-func (p *copyProgress) setTotal(size int64) { p.size.Store(size) }
+func (p *copyProgress) setTotal(size int64) { p.totalBytes.Store(size) }
 
 // update records how many files and bytes have been copied so far, and updates the display.
 func (p *copyProgress) update(files, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	p.files.Store(files)
-	p.bytes.Store(bytes)
+	p.copiedFiles.Store(files)
+	p.copiedBytes.Store(bytes)
 	if p.w == nil {
 		return
 	}
 
-	size := p.size.Load()
+	size := p.totalBytes.Load()
 	if p.container == nil {
 		p.container = mpb.New(mpb.WithOutput(p.w), mpb.WithRefreshRate(100*time.Millisecond))
 		if size > 0 {
@@ -71,12 +71,12 @@ func (p *copyProgress) update(files, bytes int64) {
 }
 
 func (p *copyProgress) describe(decor.Statistics) string {
-	bytes, size := p.bytes.Load(), p.size.Load()
+	bytes, size := p.copiedBytes.Load(), p.totalBytes.Load()
 	rate := decor.SizeB1024(float64(bytes) / max(time.Since(p.startedAt).Seconds(), 0.1))
 	if size > 0 {
 		return fmt.Sprintf(" % .1f / % .1f  % .1f/s", decor.SizeB1024(bytes), decor.SizeB1024(size), rate)
 	}
-	return fmt.Sprintf(" %d files  % .1f  % .1f/s", p.files.Load(), decor.SizeB1024(bytes), rate)
+	return fmt.Sprintf(" %d files  % .1f  % .1f/s", p.copiedFiles.Load(), decor.SizeB1024(bytes), rate)
 }
 
 // erase erases the progress line.

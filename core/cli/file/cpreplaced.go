@@ -15,17 +15,17 @@ import (
 // the destination is newer than the mark, it was replaced. Inode numbers cannot show this, because file systems reuse
 // them immediately.
 
-// maxListedDirs limits how many directories isReplaced reads.
+// maxListedDirs limits how many directories wasRecreatedSince reads.
 const maxListedDirs = 32
 
 var errPartialCopyFound = errors.New("the destination contains a partial copy")
 
-// isReplaced reports whether nothing is left in the destination from a copy made at copiedAt. It looks only at the
+// wasRecreatedSince reports whether nothing is left in the destination from a copy made at copiedAt. It looks only at the
 // first maxListedDirs directories, and returns false if it cannot read one.
 //
 // If the destination contains no files, it counts as replaced only if the copy had finished ("reachedEnd"), because an
 // interrupted copy may have created nothing but directories.
-func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd bool) bool {
+func (e copyEndpoint) wasRecreatedSince(ctx context.Context, copiedAt time.Time, reachedEnd bool) bool {
 	if modified, err := e.modifiedAt(ctx); err != nil || !modified.After(copiedAt) {
 		return false
 	}
@@ -52,7 +52,7 @@ func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd 
 	return hasFiles || reachedEnd
 }
 
-func (e copyEnd) modifiedAt(ctx context.Context) (time.Time, error) {
+func (e copyEndpoint) modifiedAt(ctx context.Context) (time.Time, error) {
 	if e.isLocal() {
 		info, err := os.Stat(e.resolvedPath)
 		if err != nil {
@@ -70,9 +70,9 @@ func (e copyEnd) modifiedAt(ctx context.Context) (time.Time, error) {
 }
 
 // list calls each() for the files and directories in a directory at this end, until it returns an error.
-func (e copyEnd) list(ctx context.Context, dir string, each func(name string, isDir bool, modified time.Time) error) error {
+func (e copyEndpoint) list(ctx context.Context, dir string, each func(name string, isDir bool, modified time.Time) error) error {
 	if !e.isLocal() {
-		return e.agent.List(ctx, dir, func(f wire.FileInfo) error {
+		return e.agent.ListDir(ctx, dir, func(f wire.FileInfo) error {
 			if len(f.Target) > 0 {
 				return nil
 			}

@@ -29,11 +29,11 @@ const (
 	reachedEndSuffix = " ended"
 )
 
-// resumeMark is the path of the mark for one source and destination, or "" if the copy has none. The file records whether
-// the copy goes into DST or becomes DST (see copyEnd.placement).
-type resumeMark string
+// resumeMarkPath is the path of the mark for one source and destination, or "" if the copy has none. The file records whether
+// the copy goes into DST or becomes DST (see copyEndpoint.placement).
+type resumeMarkPath string
 
-func (m resumeMark) write(placement string) error {
+func (m resumeMarkPath) write(placement string) error {
 	if m == "" {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (m resumeMark) write(placement string) error {
 }
 
 // read returns the mark's content, or "" if there is no unfinished copy.
-func (m resumeMark) read() string {
+func (m resumeMarkPath) read() string {
 	placement, _ := durable.ReadPrivate(string(m), 64)
 	return string(placement)
 }
@@ -57,11 +57,11 @@ type resumeMarks struct {
 	dir string // "" if the command leaves no marks
 
 	mu  sync.Mutex
-	all []resumeMark
+	all []resumeMarkPath
 }
 
-// open sets the directory for marks, and deletes expired ones.
-func (m *resumeMarks) open(f *factory.Factory) {
+// initAndPruneExpired sets the directory for marks, and deletes expired ones.
+func (m *resumeMarks) initAndPruneExpired(f *factory.Factory) {
 	state, err := f.Dirs.State()
 	if err != nil { // a container without a home directory can still copy, just without marks
 		return
@@ -75,24 +75,24 @@ func (m *resumeMarks) open(f *factory.Factory) {
 	}
 }
 
-// apply gives a transfer its mark, and makes it continue an unfinished copy.
-func (m *resumeMarks) apply(ctx context.Context, t *transfer) {
+// assignAndResume gives a transfer its mark, and makes it continue an unfinished copy.
+func (m *resumeMarks) assignAndResume(ctx context.Context, t *transfer) {
 	if m.dir == "" {
 		return
 	}
 
 	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", t.src.canonicalName(), t.src.base(), t.dst.canonicalName(), strings.HasSuffix(t.dst.path, "/")))
-	t.mark = resumeMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
+	t.resumeMark = resumeMarkPath(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
 
 	m.mu.Lock()
-	m.all = append(m.all, t.mark)
+	m.all = append(m.all, t.resumeMark)
 	m.mu.Unlock()
 
-	placement, reachedEnd := strings.CutSuffix(t.mark.read(), reachedEndSuffix)
+	placement, reachedEnd := strings.CutSuffix(t.resumeMark.read(), reachedEndSuffix)
 	t.isResuming = placement != ""
 	if placement == wire.TreeNamed && t.dst.placement == "" {
 		hasOldTimes := reachedEnd || !t.inPlace // a file that is written in place gets its time last
-		if info, err := os.Stat(string(t.mark)); err == nil && hasOldTimes && t.dst.isReplaced(ctx, info.ModTime(), reachedEnd) {
+		if info, err := os.Stat(string(t.resumeMark)); err == nil && hasOldTimes && t.dst.wasRecreatedSince(ctx, info.ModTime(), reachedEnd) {
 			t.isResuming = false
 			t.printNote(fmt.Sprintf("%s was replaced after the unfinished copy; starting a new copy into it", t.dst.raw))
 			return
@@ -102,8 +102,8 @@ func (m *resumeMarks) apply(ctx context.Context, t *transfer) {
 	}
 }
 
-// finish removes the marks if the command's result is nil, and returns that result.
-func (m *resumeMarks) finish(result error) error {
+// removeOnSuccess removes the marks if the command's result is nil, and returns that result.
+func (m *resumeMarks) removeOnSuccess(result error) error {
 	if result == nil {
 		for _, mark := range m.all {
 			mark.remove()
@@ -113,10 +113,10 @@ func (m *resumeMarks) finish(result error) error {
 }
 
 // remove deletes the mark. It ignores errors, because a leftover mark only makes the next run write to the same place.
-func (m resumeMark) remove() { os.Remove(string(m)) }
+func (m resumeMarkPath) remove() { os.Remove(string(m)) }
 
 // canonicalName returns a canonical name for a source or destination, so that different spellings of a path share a mark.
-func (e copyEnd) canonicalName() string {
+func (e copyEndpoint) canonicalName() string {
 	if !e.isLocal() {
 		return e.agent.MachineCall.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolvedPath, "~/"))
 	}

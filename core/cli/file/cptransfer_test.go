@@ -33,7 +33,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				attempts := 0
-				copying := &transfer{call: &command.Call{Stderr: command.NewText(io.Discard)}, display: &copyProgress{}}
+				copying := &transfer{call: &command.Call{Stderr: command.NewText(io.Discard)}, progressDisplay: &copyProgress{}}
 
 				// Each attempt fails after one minute. x.reaches returns how many bytes it has copied by then.
 				_, err := copying.runWithRetries(t.Context(), func(context.Context, bool) (agentclient.CopyOutcome, error) {
@@ -83,8 +83,8 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 		if err := fill.Run(); err != nil {
 			t.Fatal(err)
 		}
-		end := copyEnd{resolvedPath: fill.Dir}
-		if got := end.isReplaced(t.Context(), time.Now().Add(-time.Hour), c.reachedEnd); got != c.want {
+		end := copyEndpoint{resolvedPath: fill.Dir}
+		if got := end.wasRecreatedSince(t.Context(), time.Now().Add(-time.Hour), c.reachedEnd); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
 	}
@@ -92,18 +92,18 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 
 // After Again, older agents skip files by their size and time.
 func TestRetryAsksForHashes(t *testing.T) {
-	if request := new(transfer).receiveRequest(true); request.Again || !request.Resume {
+	if request := new(transfer).receiverRequest(true); request.Again || !request.Resume {
 		t.Errorf("want Resume without Again, got %+v", request)
 	}
 }
 
 // Without Again, agents that cannot resume leave the directories of an earlier attempt unfinished.
 func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
-	copying := &transfer{createsTree: true}
-	if request := copying.receiveRequest(true); !request.Again || !request.Resume {
+	copying := &transfer{createsNewTree: true}
+	if request := copying.receiverRequest(true); !request.Again || !request.Resume {
 		t.Errorf("want Resume and Again in a retry, got %+v", request)
 	}
-	if request := copying.receiveRequest(false); request.Again || request.Resume {
+	if request := copying.receiverRequest(false); request.Again || request.Resume {
 		t.Errorf("want neither Resume nor Again in the first attempt, got %+v", request)
 	}
 }

@@ -56,16 +56,16 @@ func (p remotePath) check(mayBeHome bool) error {
 	return f.WithHint("write MACHINE:PATH, such as %s", command.Quote("box:"+word))
 }
 
-// checkNamesFile rejects an empty PATH, which would refer to the home directory instead of a file.
-func (p remotePath) checkNamesFile(c *command.Call) error {
+// checkPathNotEmpty rejects an empty PATH, which would refer to the home directory instead of a file.
+func (p remotePath) checkPathNotEmpty(c *command.Call) error {
 	if _, path, _ := p.split(); path == "" {
 		return fault.Usagef("%q: PATH is missing", p.raw).WithHint("usage: %s", c.UsageLine)
 	}
 	return nil
 }
 
-// open returns the machine's agent, which the caller must close, and the path resolved against the workspace.
-func (p remotePath) open(ctx context.Context, c *factory.Call, via reach.Reach) (*reach.Agent, string, error) {
+// connectAndResolve returns the machine's agent, which the caller must close, and the path resolved against the workspace.
+func (p remotePath) connectAndResolve(ctx context.Context, c *factory.Call, via reach.Reach) (*reach.Agent, string, error) {
 	machine, path, _ := p.split()
 	agent, err := via.OpenAgent(ctx, c, machine)
 	if err != nil {
@@ -79,20 +79,20 @@ func (p remotePath) open(ctx context.Context, c *factory.Call, via reach.Reach) 
 	return agent, path, nil
 }
 
-// matchFlag is the value of --if-match.
-type matchFlag struct {
+// ifMatchFlag is the value of --if-match.
+type ifMatchFlag struct {
 	etag string
 	set  bool
 }
 
-func (m *matchFlag) flag() command.Flag {
+func (m *ifMatchFlag) flag() command.Flag {
 	const usage = "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"
 	return command.String(&m.etag, "if-match", "", usage).TrackSet(&m.set)
 }
 
 // check rejects an empty --if-match, which a script might pass after failing to get an ETag. Without this check, fleet
 // would change the file unconditionally.
-func (m matchFlag) check() error {
+func (m ifMatchFlag) check() error {
 	if m.set && m.etag == "" {
 		return fault.Usagef("--if-match is empty")
 	}

@@ -58,7 +58,7 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 	if err := opts.path.check(true); err != nil {
 		return err
 	}
-	agent, path, err := opts.path.open(ctx, c, via)
+	agent, path, err := opts.path.connectAndResolve(ctx, c, via)
 	if err != nil {
 		return err
 	}
@@ -75,13 +75,13 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 	}
 
 	list := &listing{call: c.Call, machine: agent.MachineCall.Machine, unprinted: []wire.FileInfo{}}
-	if err := agent.List(ctx, path, list.add); err != nil {
+	if err := agent.ListDir(ctx, path, list.add); err != nil {
 		return err
 	}
 	if c.JSONLines {
 		return nil
 	}
-	if !list.printedSome {
+	if !list.printedUnsorted {
 		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
@@ -92,11 +92,11 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach, opts lsOptions
 
 // listing collects the entries of a directory.
 type listing struct {
-	call           *command.Call
-	machine        lookup.Machine
-	unprinted      []wire.FileInfo // the entries that are not printed yet
-	unprintedBytes int
-	printedSome    bool
+	call            *command.Call
+	machine         lookup.Machine
+	unprinted       []wire.FileInfo // the entries that are not printed yet
+	unprintedBytes  int
+	printedUnsorted bool
 }
 
 // add buffers a directory entry for sorting. It prints immediately with --jsonl, or once there are too many entries to
@@ -120,7 +120,7 @@ func (l *listing) add(entry wire.FileInfo) error {
 	err := printFiles(l.call, l.unprinted)
 	l.unprinted = nil
 	l.unprintedBytes = 0
-	l.printedSome = true
+	l.printedUnsorted = true
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 type rmOptions struct {
 	path      remotePath
 	recursive bool
-	match     matchFlag
+	ifMatch   ifMatchFlag
 }
 
 func rmCommand(via reach.Reach) *command.Command {
@@ -27,7 +27,7 @@ func rmCommand(via reach.Reach) *command.Command {
 		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Bool(&opts.recursive, "r", "remove a directory with all its contents").Alias("recursive"),
-			opts.match.flag(),
+			opts.ifMatch.flag(),
 			opts.path.workspace.Flag(),
 		},
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
@@ -35,7 +35,7 @@ func rmCommand(via reach.Reach) *command.Command {
 }
 
 func (opts *rmOptions) check(c *command.Call) error {
-	return cmp.Or(opts.path.check(false), opts.match.check(), opts.path.checkNamesFile(c))
+	return cmp.Or(opts.path.check(false), opts.ifMatch.check(), opts.path.checkPathNotEmpty(c))
 }
 
 func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions) error {
@@ -43,13 +43,13 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 
-	agent, path, err := opts.path.open(ctx, c, via)
+	agent, path, err := opts.path.connectAndResolve(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
 
-	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
+	err = agent.Remove(ctx, path, opts.ifMatch.etag, opts.recursive)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
 		return f.WithHint("to remove the directory with all its contents, run: %s", c.RerunCommand(command.WithFlagFirst("r"), command.WithShortFlagsFirst()))
 	}

@@ -14,10 +14,10 @@ import (
 )
 
 type watchOptions struct {
-	path        remotePath
-	initial     bool
-	shallow     bool
-	resumeToken string
+	path           remotePath
+	reportExisting bool
+	shallow        bool
+	resumeToken    string
 }
 
 func watchCommand(via reach.Reach) *command.Command {
@@ -45,7 +45,7 @@ file system.`,
 		Positional: []*string{&opts.path.raw},
 		Flags: command.Flags{
 			command.Bool(new(bool), "jsonl", "print JSON Lines, one for each change").Alias("json"), // see command.Call.JSONLines
-			command.Bool(&opts.initial, "initial", "first print the existing files"),
+			command.Bool(&opts.reportExisting, "initial", "first print the existing files"),
 			command.Bool(&opts.shallow, "shallow", "do not watch subdirectories"),
 			command.String(&opts.resumeToken, "from", "", "resume after the event with this `TOKEN`"),
 			opts.path.workspace.Flag(),
@@ -59,30 +59,30 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 		return err
 	}
 
-	agent, path, err := opts.path.open(ctx, c, via)
+	agent, path, err := opts.path.connectAndResolve(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
 
 	printer := eventPrinter{agent.MachineCall}
-	watching := agentclient.WatchOptions{Path: path, Shallow: opts.shallow, ReportExisting: opts.initial, ResumeToken: opts.resumeToken, OnNotice: printer.printNote}
+	watching := agentclient.WatchOptions{Path: path, Shallow: opts.shallow, ReportExisting: opts.reportExisting, ResumeToken: opts.resumeToken, OnNotice: printer.printNote}
 	err = agent.Watch(ctx, watching, printer.print)
 	return quietOnClosedPipe(err)
 }
 
 // eventPrinter prints the events of a watch on one machine.
-type eventPrinter struct{ one *fanout.MachineCall }
+type eventPrinter struct{ machineCall *fanout.MachineCall }
 
 func (p eventPrinter) printNote(text string) {
-	p.one.Notef("fleet: %s: %s", phrase.MachineNameOrID(p.one.Name, p.one.ID), text)
+	p.machineCall.Notef("fleet: %s: %s", phrase.MachineNameOrID(p.machineCall.Name, p.machineCall.ID), text)
 }
 
 func (p eventPrinter) print(ev wire.WatchEvent) error {
-	if p.one.JSONLines {
+	if p.machineCall.JSONLines {
 		ev.Schema = wire.SchemaWatch
-		ev.Machine = p.one.ID
-		return p.one.Stdout.WriteJSON(p.one.Stdout.Raw(), p.one.AnnotateJSON(ev), false)
+		ev.Machine = p.machineCall.ID
+		return p.machineCall.Stdout.WriteJSON(p.machineCall.Stdout.Raw(), p.machineCall.AnnotateJSON(ev), false)
 	}
 
 	switch ev.Event {
@@ -93,7 +93,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 		return nil // the error is printed when the command ends
 	}
 
-	_, err := p.one.Stdout.Println(eventText(ev))
+	_, err := p.machineCall.Stdout.Println(eventText(ev))
 	return err
 }
 

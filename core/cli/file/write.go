@@ -20,7 +20,7 @@ type writeOptions struct {
 	modeSet    bool
 	onConflict string
 	inPlace    bool
-	match      matchFlag
+	ifMatch    ifMatchFlag
 }
 
 func writeCommand(via reach.Reach) *command.Command {
@@ -41,7 +41,7 @@ func writeCommand(via reach.Reach) *command.Command {
 			command.Choice(&opts.onConflict, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail",
 				wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail),
 			inPlaceFlag(&opts.inPlace),
-			opts.match.flag(),
+			opts.ifMatch.flag(),
 			opts.path.workspace.Flag(),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runWrite(ctx, c, via, opts) }),
@@ -68,7 +68,7 @@ func (opts *writeOptions) check(c *command.Call) error {
 		}
 	}
 
-	return cmp.Or(opts.match.check(), opts.path.checkNamesFile(c))
+	return cmp.Or(opts.ifMatch.check(), opts.path.checkPathNotEmpty(c))
 }
 
 func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeOptions) error {
@@ -76,18 +76,18 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 		return err
 	}
 
-	agent, path, err := opts.path.open(ctx, c, via)
+	agent, path, err := opts.path.connectAndResolve(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
 
-	put := agentclient.WriteOptions{Mode: opts.mode, OnConflict: opts.onConflict, IfMatch: opts.match.etag, CreateParents: true}
+	put := agentclient.WriteOptions{Mode: opts.mode, OnConflict: opts.onConflict, IfMatch: opts.ifMatch.etag, CreateParents: true}
 	if opts.inPlace {
 		put.OnConflict = wire.ConflictInPlace
 	}
 
-	info, err := agent.Write(ctx, path, put, c.InterruptibleStdin())
+	info, err := agent.WriteFile(ctx, path, put, c.InterruptibleStdin())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
 		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.MachineCall.DisplayName()))
 	}

@@ -28,8 +28,8 @@ func parseTable(table string) (all [][3]string) {
 	return all
 }
 
-// topicIndex returns the value of command.Topic.IndexRows for a table.
-func topicIndex(table string) (all [][2]string) {
+// namesAndSummaries returns the value of command.Topic.IndexRows for a table.
+func namesAndSummaries(table string) (all [][2]string) {
 	for _, row := range parseTable(table) {
 		all = append(all, [2]string{row[0], row[1]})
 	}

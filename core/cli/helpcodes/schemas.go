@@ -12,13 +12,13 @@ var (
 	//go:embed schemas.txt
 	schemaTable string
 	//go:embed shapes.json
-	shapesJSON string // a Shape for each schema
+	shapesJSON string // a JSONSchema for each schema
 )
 
 // Schema describes one kind of document.
 type Schema struct {
 	Name, Summary string
-	AboutMachine  bool // fleet adds the fields of wire.MachineRef
+	HasMachineRef bool // fleet adds the fields of wire.MachineRef
 }
 
 // Schemas returns all schemas, sorted by name.
@@ -29,19 +29,19 @@ func Schemas() (all []Schema) {
 	return all
 }
 
-// Shape has the keywords of JSON Schema 2020-12 that fleet's documents need.
-type Shape struct {
-	Dialect     string            `json:"$schema,omitempty"`
-	Title       string            `json:"title,omitempty"`
-	Description string            `json:"description,omitempty"`
-	Types       []string          `json:"type,omitempty"` // empty for any value
-	Const       string            `json:"const,omitempty"`
-	Format      string            `json:"format,omitempty"`
-	Encoding    string            `json:"contentEncoding,omitempty"`
-	Required    []string          `json:"required,omitempty"`
-	Properties  map[string]*Shape `json:"properties,omitempty"`
-	Values      *Shape            `json:"additionalProperties,omitempty"`
-	Items       *Shape            `json:"items,omitempty"`
+// JSONSchema has the keywords of JSON Schema 2020-12 that fleet's documents need.
+type JSONSchema struct {
+	Dialect              string                 `json:"$schema,omitempty"`
+	Title                string                 `json:"title,omitempty"`
+	Description          string                 `json:"description,omitempty"`
+	Types                []string               `json:"type,omitempty"` // empty for any value
+	Const                string                 `json:"const,omitempty"`
+	Format               string                 `json:"format,omitempty"`
+	Encoding             string                 `json:"contentEncoding,omitempty"`
+	Required             []string               `json:"required,omitempty"`
+	Properties           map[string]*JSONSchema `json:"properties,omitempty"`
+	AdditionalProperties *JSONSchema            `json:"additionalProperties,omitempty"`
+	Items                *JSONSchema            `json:"items,omitempty"`
 }
 
 // SchemaTopic returns the topic `fleet help schema`.
@@ -53,18 +53,18 @@ func SchemaTopic() command.Topic {
 NAME is the value of the document's "schema" field, such as fleet.machine/v1, or just the middle
 part, such as machine. Later versions may add fields, but never rename a field or change its
 type. With --jsonl, list commands print one item per line.`,
-		IndexRows: func() [][2]string { return topicIndex(schemaTable) },
-		EntryPage: jsonSchema,
+		IndexRows: func() [][2]string { return namesAndSummaries(schemaTable) },
+		EntryPage: renderJSONSchema,
 	}
 }
 
-func jsonSchema(name string) (string, error) {
+func renderJSONSchema(name string) (string, error) {
 	name = "fleet." + strings.TrimPrefix(name, "fleet.")
 	if !strings.Contains(name, "/") {
 		name += "/v1"
 	}
 
-	var all map[string]Shape
+	var all map[string]JSONSchema
 	if err := json.Unmarshal([]byte(shapesJSON), &all); err != nil {
 		return "", err
 	}

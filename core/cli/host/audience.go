@@ -31,13 +31,13 @@ this command with an ADDRESS that begins with renewed-. fleet verifies that valu
 old encryption key and the signing key, so you do not need access to the machine.`,
 		MinArgs: 2,
 		MaxArgs: 2,
-		Run:     factory.AdaptRun(installenv.WithEnv(b, runAudience)),
+		Run:     factory.AdaptRun(installenv.WithEnv(b, runSaveAudienceKey)),
 	})
 }
 
-// runAudience runs `fleet host audience`. It stores the encryption key and audience that the user read on the machine
+// runSaveAudienceKey runs `fleet host audience`. It stores the encryption key and audience that the user read on the machine
 // itself.
-func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+func runSaveAudienceKey(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := lookup.CheckNameOrID(c.Arg(0)); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	}
 
 	if orderformat.IsAnnouncement(value) {
-		a, err = renewedAudienceKey(p, m, value)
+		a, err = verifyRenewedAudienceKey(p, m, value)
 	} else {
 		err = p.MachineKeys().ForgetSigningKey(m.ID) // the machine may have a new key, or an older agent
 	}
@@ -84,9 +84,9 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	return err
 }
 
-// renewedAudienceKey verifies a machine's announcement of a new encryption key, using the old orderformat.AudienceKey and the signing
+// verifyRenewedAudienceKey verifies a machine's announcement of a new encryption key, using the old encryption key and the signing
 // key that this workstation has for the machine.
-func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (orderformat.AudienceKey, error) {
+func verifyRenewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (orderformat.AudienceKey, error) {
 	known, err := p.MachineKeys().AudienceKey(m.ID)
 	if err != nil {
 		return orderformat.AudienceKey{}, err

@@ -17,9 +17,9 @@ func hostCommand(b installenv.Build) *command.Command {
 
 // linksDoc is the JSON document with the schema fleet.links/v1.
 type linksDoc struct {
-	Schema string            `json:"schema"`
-	Plane  string            `json:"plane"`
-	Links  []localstate.Link `json:"links"`
+	Schema   string            `json:"schema"`
+	PlaneURL string            `json:"plane"`
+	Links    []localstate.Link `json:"links"`
 }
 
 // loadLinks returns the selected plane, and the links to its machines.

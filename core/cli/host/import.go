@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// maxImport is the maximum size of an imported document, in bytes.
-const maxImport = 64 << 20
+// maxImportBytes is the maximum size of an imported document, in bytes.
+const maxImportBytes = 64 << 20
 
 type importOptions struct {
 	file string // "" and "-" mean standard input
@@ -57,8 +57,8 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 	if err != nil {
 		return err
 	}
-	if !slices.Contains(urls.Known, doc.Plane) {
-		return fault.Usagef("these links belong to the plane %q", doc.Plane).WithHint("add --plane %s", command.Quote(doc.Plane))
+	if !slices.Contains(urls.Known, doc.PlaneURL) {
+		return fault.Usagef("these links belong to the plane %q", doc.PlaneURL).WithHint("add --plane %s", command.Quote(doc.PlaneURL))
 	}
 
 	added, existed := filterNewLinks(c.Call, links, doc.Links)
@@ -95,7 +95,7 @@ func filterNewLinks(c *command.Call, existing, given []localstate.Link) (added [
 	return added, existed
 }
 
-// readImport reads at most one byte more than maxImport, so that parseLinks notices a document that is too large.
+// readImport reads at most one byte more than maxImportBytes, so that parseLinks notices a document that is too large.
 func readImport(c *command.Call, file string) ([]byte, error) {
 	in := c.InterruptibleStdin()
 	if file != "" && file != "-" {
@@ -106,7 +106,7 @@ func readImport(c *command.Call, file string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	}
-	return io.ReadAll(io.LimitReader(in, maxImport+1))
+	return io.ReadAll(io.LimitReader(in, maxImportBytes+1))
 }
 
 // parseLinks parses and checks a fleet.links/v1 document.
@@ -114,8 +114,8 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 	invalid := func(format string, args ...any) error {
 		return fault.Usagef("this is not a %s document: "+format, append([]any{wire.SchemaLinks}, args...)...)
 	}
-	if len(b) > maxImport {
-		return doc, invalid("it is larger than %d bytes", maxImport)
+	if len(b) > maxImportBytes {
+		return doc, invalid("it is larger than %d bytes", maxImportBytes)
 	}
 
 	dec := json.NewDecoder(bytes.NewReader(textfile.Decode(b)))

@@ -17,9 +17,9 @@ import (
 )
 
 type linkOptions struct {
-	machine, host string
-	destination   installenv.Destination
-	local, sudo   bool
+	machine, host           string
+	destination             installenv.DestinationOptions
+	skipTeamDirectory, sudo bool
 }
 
 func linkCommand(b installenv.Build) *command.Command {
@@ -39,7 +39,7 @@ In a team, the new link replaces the team's link, unless you pass --local.`,
 		MaxArgs:    2,
 		Positional: []*string{&opts.machine, &opts.host},
 		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
-			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.local, "local", "do not save the link in the team's directory")),
+			With(installenv.SudoFlag(&opts.sudo), command.Bool(&opts.skipTeamDirectory, "local", "do not save the link in the team's directory")),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
@@ -48,7 +48,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err := lookup.CheckNameOrID(opts.machine); err != nil {
 		return err
 	}
-	if err := opts.destination.Check(c.Call, opts.host); err != nil {
+	if err := opts.destination.CheckHostsAndPort(c.Call, opts.host); err != nil {
 		return err
 	}
 
@@ -74,10 +74,10 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	}
 
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
-	if err == nil && opts.local {
+	if err == nil && opts.skipTeamDirectory {
 		err = p.Changes().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}
-	if err == nil && !opts.local && l.MachineName == opts.machine {
+	if err == nil && !opts.skipTeamDirectory && l.MachineName == opts.machine {
 		err = p.Changes().QueueName(m.ID, l.MachineName)
 	}
 

@@ -23,9 +23,9 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 	}
 
 	for out, want := range map[string]fs.FileMode{"": 0o700, ".": 0o600} {
-		opts := &admitOptions{out: out, bundle: artifact.Bundle{Artifact: agent}}
+		opts := &admitOptions{admissionsDir: out, joinScriptBundle: artifact.Bundle{Artifact: agent}}
 		admission := &join.Admission{Name: "box"}
-		_, writeErr := opts.writeFile(admission)
+		_, writeErr := opts.writeAdmissionFile(admission)
 
 		st, statErr := os.Stat(opts.admissionPath("box"))
 		if err := errors.Join(writeErr, statErr); err != nil {
@@ -35,7 +35,7 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 			t.Errorf("%s has mode %v, want %v", st.Name(), st.Mode(), want)
 		}
 
-		if _, err := opts.writeFile(admission); !errors.Is(err, fs.ErrExist) {
+		if _, err := opts.writeAdmissionFile(admission); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("second write of %s: got %v, want %v", st.Name(), err, fs.ErrExist)
 		}
 	}

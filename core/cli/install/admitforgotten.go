@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// requestTimeout covers the two refused check-ins after which a machine asks to be admitted again.
-	requestTimeout      = 90 * time.Second
-	requestPollInterval = 2 * time.Second
+	// readmitRequestTimeout covers the two refused check-ins after which a machine asks to be admitted again.
+	readmitRequestTimeout = 90 * time.Second
+	requestPollInterval   = 2 * time.Second
 )
 
 // addForgotten implements --again without names. It adds all of the team's machines that the plane has forgotten, after
@@ -39,21 +39,21 @@ func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
 	}
 
 	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 0 {
-		plan.call.Notef("waiting up to %.0f seconds for %s to ask", requestTimeout.Seconds(), phrase.CountWithNoun(len(silent), "machine", "machines"))
-		if err := awaitRequests(ctx, plan.readmitter, silent, plan.client.Readmissions); err != nil {
+		plan.call.Notef("waiting up to %.0f seconds for %s to ask", readmitRequestTimeout.Seconds(), phrase.CountWithNoun(len(silent), "machine", "machines"))
+		if err := awaitReadmitRequests(ctx, plan.readmitter, silent, plan.client.ReadmissionRequests); err != nil {
 			return err
 		}
-		if err := plan.refresh(ctx); err != nil {
+		if err := plan.reloadReadmitter(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := plan.add(ctx, ids); err != nil {
+	if err := plan.addRequests(ctx, ids); err != nil {
 		return err
 	}
 
 	if silent := plan.readmitter.WithoutRequest(forgotten); len(silent) > 1 { // a whole site may be offline
-		plan.failures = append(slices.DeleteFunc(plan.failures, isNoReadmissionRequest), errManyNotAsking(silent))
+		plan.failures = append(slices.DeleteFunc(plan.failures, isNoReadmissionRequest), errNoReadmitRequests(silent))
 	}
 	return nil
 }
@@ -67,9 +67,9 @@ func (plan *readmissionPlan) findForgotten(ctx context.Context) ([]teamdir.Machi
 	return plan.readmitter.ForgottenMachines(rows), err
 }
 
-// awaitRequests returns when all the machines have asked, or after requestTimeout.
-func awaitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Machine, fetch func(context.Context) (wire.Readmissions, error)) error {
-	deadline := time.Now().Add(requestTimeout)
+// awaitReadmitRequests returns when all the machines have asked, or after readmitRequestTimeout.
+func awaitReadmitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Machine, fetch func(context.Context) (wire.Readmissions, error)) error {
+	deadline := time.Now().Add(readmitRequestTimeout)
 	for len(machines) > 0 && time.Now().Before(deadline) {
 		select {
 		case <-time.After(requestPollInterval):
@@ -89,7 +89,7 @@ func awaitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Ma
 	return nil
 }
 
-func errManyNotAsking(machines []teamdir.Machine) error {
+func errNoReadmitRequests(machines []teamdir.Machine) error {
 	var names []string
 	for _, m := range machines {
 		names = append(names, m.DisplayName())

@@ -17,7 +17,7 @@ func TestOfflineMachineDelaysReadmissionOnlyUntilTimeout(t *testing.T) {
 		none := func(context.Context) (wire.Readmissions, error) { return wire.Readmissions{}, nil }
 
 		began := time.Now()
-		err := awaitRequests(t.Context(), team.Readmitter{}, offline, none)
+		err := awaitReadmitRequests(t.Context(), team.Readmitter{}, offline, none)
 		if waited := time.Since(began); err != nil || waited != 90*time.Second {
 			t.Errorf("got %v after %v, want no error after 90 seconds", err, waited)
 		}

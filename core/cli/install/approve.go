@@ -21,13 +21,13 @@ import (
 )
 
 type approveOptions struct {
-	code        string
-	identity    identityOptions
-	yes         bool
-	listWaiting bool
-	devicesFile string
-	replace     bool
-	catchUp     releasecmd.CatchUp
+	approvalCode  string
+	nameAndLabels nameAndLabelOptions
+	yes           bool
+	listWaiting   bool
+	devicesFile   string
+	replace       bool
+	catchUp       releasecmd.CatchUp
 }
 
 func approveCommand(b installenv.Build) *command.Command {
@@ -57,8 +57,8 @@ unconfirmed=serial, and receive no per-machine files from --each unless you pass
 
 ` + releasecmd.CatchUpHelp,
 		MaxArgs:    1,
-		Positional: []*string{&opts.code},
-		Flags: command.ListFlags().With(opts.identity.flags()...).With(
+		Positional: []*string{&opts.approvalCode},
+		Flags: command.ListFlags().With(opts.nameAndLabels.flags()...).With(
 			command.Bool(&opts.listWaiting, "waiting", "list the image copies that are waiting for approval"),
 			command.String(&opts.devicesFile, "from", "", "admit the waiting copies whose serial numbers are in the CSV `FILE`"),
 			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
@@ -69,13 +69,13 @@ unconfirmed=serial, and receive no per-machine files from --each unless you pass
 }
 
 func (opts *approveOptions) check() error {
-	name := opts.identity.name
+	name := opts.nameAndLabels.name
 	switch {
-	case opts.code == "" && opts.devicesFile == "" && !opts.listWaiting:
+	case opts.approvalCode == "" && opts.devicesFile == "" && !opts.listWaiting:
 		return fault.Usagef("CODE is missing").WithHint("for copies of a disk image, run: fleet approve --waiting")
-	case opts.code != "" && opts.devicesFile != "", opts.listWaiting && opts.code+opts.devicesFile != "":
+	case opts.approvalCode != "" && opts.devicesFile != "", opts.listWaiting && opts.approvalCode+opts.devicesFile != "":
 		return fault.Usagef("use only one of CODE, --from and --waiting")
-	case opts.code == "" && name != "":
+	case opts.approvalCode == "" && name != "":
 		return fault.Usagef("--name needs a CODE")
 	case opts.replace && name == "":
 		return fault.Usagef("--replace needs a CODE and --name")
@@ -91,15 +91,15 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 		return err
 	}
 
-	labels, err := opts.identity.parseLabels(c.Call)
+	labels, err := opts.nameAndLabels.parseLabels(c.Call)
 	if err != nil {
 		return err
 	}
-	if opts.code == "" || normalizeRequestCode(opts.code) != "" {
-		return opts.runForCopies(ctx, e, c.Call, labels)
+	if opts.approvalCode == "" || normalizeRequestCode(opts.approvalCode) != "" {
+		return opts.approveImageCopies(ctx, e, c.Call, labels)
 	}
 
-	code, err := parseCode(opts.code)
+	code, err := parseCode(opts.approvalCode)
 	if err != nil {
 		return err
 	}
@@ -125,16 +125,16 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		return err
 	}
 
-	n := newMachine{name: opts.identity.name, labels: labels}
+	n := newMachine{name: opts.nameAndLabels.name, labels: labels}
 	if opts.replace {
 		if n, err = planNewMachine(ctx, plane, n.name, labels, true); err != nil {
 			return err
 		}
-		n.noteOldPlugins(c.Notef)
+		n.printReplacedPlugins(c.Notef)
 	}
 
 	if !c.WantsJSON() {
-		showWaiting(c, waits)
+		printEnrollmentReport(c, waits)
 	}
 
 	if !opts.yes {
@@ -143,16 +143,16 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		}
 	}
 
-	if err := shared.savePending(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
+	if err := shared.savePendingApproval(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
 		return err
 	}
 
 	var did wire.Enrolled
 	_, err = n.admitAndReplace(ctx, plane, func() (string, error) {
-		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedSigner})
+		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedLoginKey})
 		return did.Machine, err
 	})
-	if compat.RejectsField(err, "sealed_signer") {
+	if compat.IsUnknownFieldError(err, "sealed_signer") {
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
@@ -166,10 +166,10 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := newReplacer(factory.CallOf(c), p, plane.Client, newConfirmFunc(c, opts.yes, func() {}), &opts.catchUp)
+		old := newMachineReplacer(factory.CallOf(c), p, plane.Client, newConfirmFunc(c, opts.yes, func() {}), &opts.catchUp)
 		err = cmp.Or(old.resolveNameClashes(ctx, m, install.Options{Name: n.name}, c.Notef), err)
-		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
-		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
+		opts.catchUp.AwaitFirstCheckIn = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
+		queueMemberListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
 
 	return c.PrintResult(phrase.WithMachineRef(did.Machine, did.Name, did), err, func() error {
@@ -180,20 +180,20 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 
 // sendApproval asks for the touch of a security key if the plane requires it.
 func sendApproval(ctx context.Context, plane keyring.TouchAdmitter, req wire.CodeRequest) (wire.Enrolled, error) {
-	did, err := plane.Approve(ctx, req)
+	did, err := plane.ApproveEnrollment(ctx, req)
 	if !keyring.IsTouchRequired(err) {
 		return did, err
 	}
 	if req.Touch, err = keyring.SignAdmitWithTouch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
 		return did, err
 	}
-	return plane.Approve(ctx, req)
+	return plane.ApproveEnrollment(ctx, req)
 }
 
 // confirmAdmission returns an error unless the user agrees at the prompt.
 func confirmAdmission(ctx context.Context, c *command.Call, code string, report wire.EnrollReport) error {
 	if !c.Interactive() || c.WantsJSON() {
-		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeReport(report))
+		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeEnrollReport(report))
 	}
 	agreed, err := c.Confirm(ctx, "Admit it as your machine (yes/no)? ")
 	if err != nil || agreed {
@@ -214,13 +214,13 @@ func parseCode(typed string) (join.Code, error) {
 	return code, nil
 }
 
-// describeReport formats a machine's description of itself as one line.
-func describeReport(r wire.EnrollReport) string {
+// describeEnrollReport formats a machine's description of itself as one line.
+func describeEnrollReport(r wire.EnrollReport) string {
 	return fmt.Sprintf("%s on %s, %s/%s", r.Account, r.Host, r.OS, r.Arch)
 }
 
-// showWaiting prints what a machine reports about itself, and warns that the report is unverified.
-func showWaiting(c *command.Call, w wire.Enrollment) {
+// printEnrollmentReport prints what a machine reports about itself, and warns that the report is unverified.
+func printEnrollmentReport(c *command.Call, w wire.Enrollment) {
 	r := w.Report
 	c.Notef("The machine with code %s is waiting for approval. It reports the following about itself, none of which is verified:", w.Code)
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {

@@ -14,12 +14,12 @@ import (
 // This file resumes an interrupted approval of a machine that booted from an image. The local record of that approval
 // may hold the only copy of the machine's keys (R7).
 
-// attachInterrupted attaches the records of interrupted approvals to the waiting machines.
+// attachPendingApprovals attaches the records of interrupted approvals to the waiting machines.
 //
 // The interrupted run may already have recorded a machine's serial number for the team, so that the number now looks
-// taken. attachInterrupted clears that obstacle if the team's entry can be the machine's own: it has the name from the record,
+// taken. attachPendingApprovals clears that obstacle if the team's entry can be the machine's own: it has the name from the record,
 // or no name yet.
-func (w waitingCopies) attachInterrupted(begun map[string]localstate.Approval) {
+func (w waitingCopies) attachPendingApprovals(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
 		approval, found := begun[one.Code().Short]
@@ -27,9 +27,9 @@ func (w waitingCopies) attachInterrupted(begun map[string]localstate.Approval) {
 			continue
 		}
 		one.interruptedApproval = &approval
-		key := serialKey(one.Serial)
-		if holder := w.nameBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
-			one.blockedReason = ""
+		key := normalizeSerial(one.Serial)
+		if holder := w.teamMachineBySerial[key]; w.countBySerial[key] == 1 && (holder == approval.Name || wire.IsMachineID(holder)) {
+			one.heldReason = ""
 		}
 	}
 }
@@ -47,8 +47,8 @@ func matchesApproval(b *localstate.Approval, name string, labels map[string]stri
 
 // checkNotAdmitted returns an error if the interrupted approval already reached the plane. It is then too late to
 // approve the machine with a different name or labels.
-func (a *approvalRun) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
-	list, err := a.plane.Machines(ctx, wire.MachineFilter{Names: b.Name})
+func (a *imageApprovalRun) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
+	list, err := a.admitter.Machines(ctx, wire.MachineFilter{Names: b.Name})
 	isCopy := func(m wire.Machine) bool { return m.ID != b.Replaces && m.Labels[labelSerial] == b.Labels[labelSerial] }
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
 		return err

@@ -16,11 +16,11 @@ func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
 		claims   int
 		obstacle bool
 	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
-		one := imageCopy{Request: join.Request{Serial: "SN-1"}, blockedReason: "held"}
-		w := waitingCopies{copies: []imageCopy{one}, nameBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
-		w.attachInterrupted(map[string]localstate.Approval{one.Code().Short: {Name: "kiosk-1"}})
-		if got := w.copies[0]; got.interruptedApproval == nil || (got.blockedReason != "") != test.obstacle {
-			t.Errorf("%+v: the hold is %q", test, got.blockedReason)
+		one := imageCopy{Request: join.Request{Serial: "SN-1"}, heldReason: "held"}
+		w := waitingCopies{copies: []imageCopy{one}, teamMachineBySerial: map[string]string{"SN-1": test.holder}, countBySerial: map[string]int{"SN-1": test.claims}}
+		w.attachPendingApprovals(map[string]localstate.Approval{one.Code().Short: {Name: "kiosk-1"}})
+		if got := w.copies[0]; got.interruptedApproval == nil || (got.heldReason != "") != test.obstacle {
+			t.Errorf("%+v: the hold is %q", test, got.heldReason)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 
 	for id, want := range map[string]string{wire.NewMachineID(): "", known: "machine_known"} {
 		for _, begun := range []*localstate.Approval{nil, {Name: "kiosk"}} {
-			err := checkAdmitted(p, chosenCopy{imageCopy: imageCopy{interruptedApproval: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
+			err := checkAdmitAnswer(p, chosenCopy{imageCopy: imageCopy{interruptedApproval: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
 			if fault.CodeOf(err) != want {
 				t.Errorf("resumed %t: got %v, want code %q", begun != nil, err, want)
 			}
@@ -63,13 +63,13 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 func TestCodeApprovesNoCopyOfRetiredImage(t *testing.T) { // R7
 	for retired, want := range map[bool]string{false: "", true: "image_retired"} {
 		one := imageCopy{imageRetired: retired, interruptedApproval: &localstate.Approval{Name: "kiosk"}} // resuming needs no plane
-		a := &approvalRun{approveOptions: &approveOptions{code: one.Code().Short}}
-		a.identity.name = "kiosk"
-		a.catchUp.WithEach = true
+		a := &imageApprovalRun{approveOptions: &approveOptions{approvalCode: one.Code().Short}}
+		a.nameAndLabels.name = "kiosk"
+		a.catchUp.SendEachToUnconfirmed = true
 
 		err := a.chooseByCode(t.Context(), waitingCopies{copies: []imageCopy{one}})
-		if fault.CodeOf(err) != want || (len(a.choices) == 0) != retired {
-			t.Errorf("retired %t: got %d choices, error %v", retired, len(a.choices), err)
+		if fault.CodeOf(err) != want || (len(a.chosenCopies) == 0) != retired {
+			t.Errorf("retired %t: got %d choices, error %v", retired, len(a.chosenCopies), err)
 		}
 	}
 }

@@ -25,12 +25,12 @@ import (
 // itself, and admits exactly the credential and keys in it, so the plane cannot substitute another machine (R7).
 
 const (
-	// arrivalTimeout is how long fleet waits for the machines' first check-ins, so that the user's next command finds them
+	// copiesCheckInTimeout is how long fleet waits for the machines' first check-ins, so that the user's next command finds them
 	// present.
-	arrivalTimeout = 45 * time.Second
-	// admitGrace is how long fleet keeps waiting for the plane's response after Ctrl-C, so that it can record an
+	copiesCheckInTimeout = 45 * time.Second
+	// admitInterruptGrace is how long fleet keeps waiting for the plane's response after Ctrl-C, so that it can record an
 	// admitted machine.
-	admitGrace = 5 * time.Second
+	admitInterruptGrace = 5 * time.Second
 )
 
 // normalizeRequestCode returns the code of a join.Request in its normal form, or "" for another argument.
@@ -51,34 +51,34 @@ const schemaApprovals = "fleet.approvals/v1"
 
 // approvalsDoc is the JSON document with the schema fleet.approvals/v1.
 type approvalsDoc struct {
-	Schema   string            `json:"schema"`
-	Admitted []approvalDoc     `json:"admitted"`
-	Blocked  []copyDoc         `json:"held"`
-	Absent   []string          `json:"absent"`          // the serial numbers in the file that neither wait nor were admitted earlier
-	Error    *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0
+	Schema        string            `json:"schema"`
+	Admitted      []approvalDoc     `json:"admitted"`
+	HeldCopies    []waitingCopyDoc  `json:"held"`
+	AbsentSerials []string          `json:"absent"`          // the serial numbers in the file that neither wait nor were admitted earlier
+	Error         *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0
 }
 
 type approvalDoc struct {
-	Machine   string `json:"machine"`
-	Name      string `json:"name"`
-	Serial    string `json:"serial"`
-	Replaces  string `json:"replaces,omitempty"` // the ID of the old machine
-	CheckedIn bool   `json:"checked_in"`
+	Machine    string `json:"machine"`
+	Name       string `json:"name"`
+	Serial     string `json:"serial"`
+	ReplacesID string `json:"replaces,omitempty"` // the ID of the old machine
+	CheckedIn  bool   `json:"checked_in"`
 	wire.MachineRef
 }
 
-// approvalRun is one run of fleet approve for copies.
-type approvalRun struct {
+// imageApprovalRun is one run of fleet approve for copies.
+type imageApprovalRun struct {
 	*approveOptions
-	plane         keyring.TouchAdmitter
-	labels        map[string]string // of --label
-	choices       []chosenCopy
+	admitter      keyring.TouchAdmitter
+	flagLabels    map[string]string // of --label
+	chosenCopies  []chosenCopy
 	waitingCopies waitingCopies
-	doc           approvalsDoc
+	resultDoc     approvalsDoc
 }
 
-func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env, c *command.Call, labels map[string]string) (err error) {
-	var devices []device
+func (opts *approveOptions) approveImageCopies(ctx context.Context, e *installenv.Env, c *command.Call, labels map[string]string) (err error) {
+	var devices []deviceRow
 	if opts.devicesFile != "" {
 		if devices, err = readDevices(c.ResolvePath(opts.devicesFile), c.Notef); err != nil {
 			return err
@@ -90,9 +90,9 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 		return err
 	}
 
-	a := &approvalRun{approveOptions: opts, plane: keyring.TouchAdmitter{Client: client, Call: c, Plane: p}, labels: labels,
-		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Blocked: []copyDoc{}, Absent: []string{}}}
-	waiting, err := findCopies(ctx, a.plane)
+	a := &imageApprovalRun{approveOptions: opts, admitter: keyring.TouchAdmitter{Client: client, Call: c, Plane: p}, flagLabels: labels,
+		resultDoc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, HeldCopies: []waitingCopyDoc{}, AbsentSerials: []string{}}}
+	waiting, err := findWaitingCopies(ctx, a.admitter)
 	a.waitingCopies = waiting
 
 	switch {
@@ -101,7 +101,7 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 	case opts.listWaiting:
 		return waiting.show(c)
 	case opts.devicesFile != "":
-		err = a.chooseListed(ctx, waiting, devices)
+		err = a.chooseFromDevicesFile(ctx, waiting, devices)
 	default:
 		err = a.chooseByCode(ctx, waiting)
 	}
@@ -116,8 +116,8 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 	return a.printResult(a.admitAll(ctx))
 }
 
-func (a *approvalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
-	code := normalizeRequestCode(a.code)
+func (a *imageApprovalRun) chooseByCode(ctx context.Context, waiting waitingCopies) error {
+	code := normalizeRequestCode(a.approvalCode)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
 	if i < 0 {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
@@ -125,92 +125,92 @@ func (a *approvalRun) chooseByCode(ctx context.Context, waiting waitingCopies) e
 	}
 
 	one := waiting.copies[i]
-	name := cmp.Or(a.identity.name, one.Serial)
+	name := cmp.Or(a.nameAndLabels.name, one.Serial)
 	switch {
 	case one.imageRetired:
-		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the retired image %s", one.image).
+		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the retired image %s", one.imageName).
 			WithHint("flash it with a new image, or put a file from fleet admit on its boot partition")
-	case name == "" || checkNaming(name, nil) != nil:
+	case name == "" || checkNameAndLabels(name, nil) != nil:
 		return fault.Usagef("--name is required, because the machine's serial number is not a valid name")
-	case one.blockedReason != "" && one.Serial != "":
-		a.plane.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.blockedReason)
+	case one.heldReason != "" && one.Serial != "":
+		a.admitter.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.heldReason)
 	}
 
-	return a.addChoice(ctx, one, name, nil)
+	return a.addChosenCopy(ctx, one, name, nil)
 }
 
-func (a *approvalRun) chooseListed(ctx context.Context, waiting waitingCopies, devices []device) error {
+func (a *imageApprovalRun) chooseFromDevicesFile(ctx context.Context, waiting waitingCopies, devices []deviceRow) error {
 	bySerial := map[string][]imageCopy{}
 	for _, one := range waiting.copies {
-		bySerial[serialKey(one.Serial)] = append(bySerial[serialKey(one.Serial)], one)
+		bySerial[normalizeSerial(one.Serial)] = append(bySerial[normalizeSerial(one.Serial)], one)
 	}
 
 	for _, d := range devices {
-		key := serialKey(d.serial)
-		if len(bySerial[key]) == 0 && waiting.nameBySerial[key] == "" {
-			a.doc.Absent = append(a.doc.Absent, d.serial)
+		key := normalizeSerial(d.serial)
+		if len(bySerial[key]) == 0 && waiting.teamMachineBySerial[key] == "" {
+			a.resultDoc.AbsentSerials = append(a.resultDoc.AbsentSerials, d.serial)
 		}
 
 		for _, one := range bySerial[key] {
-			if one.blockedReason == "" {
-				err := a.addChoice(ctx, one, d.name, d.labels)
+			if one.heldReason == "" {
+				err := a.addChosenCopy(ctx, one, d.name, d.labels)
 				if err == nil {
 					continue
 				}
 
 				switch {
 				case fault.CodeOf(err) == localstate.CodeNameTaken:
-					one.blockedReason = "another machine is named " + d.name
+					one.heldReason = "another machine is named " + d.name
 				case one.cannotResume(err):
-					one.blockedReason = fault.Of(err).Msg
+					one.heldReason = fault.Of(err).Msg
 				default:
-					return fmt.Errorf("line %d: %w", d.line, err)
+					return fmt.Errorf("line %d: %w", d.lineNumber, err)
 				}
 			}
 
-			a.doc.Blocked = append(a.doc.Blocked, one.doc())
+			a.resultDoc.HeldCopies = append(a.resultDoc.HeldCopies, one.doc())
 		}
 
 		delete(bySerial, key)
 	}
 
-	a.noteUnlisted(slices.Concat(slices.Collect(maps.Values(bySerial))...))
+	a.warnOfUnlistedCopies(slices.Concat(slices.Collect(maps.Values(bySerial))...))
 	return nil
 }
 
-// noteUnlisted reports the waiting machines that are not in the --from file. It points out serial numbers that differ
+// warnOfUnlistedCopies reports the waiting machines that are not in the --from file. It points out serial numbers that differ
 // only in leading zeros, which spreadsheets drop, but does not treat them as matches.
-func (a *approvalRun) noteUnlisted(copies []imageCopy) {
+func (a *imageApprovalRun) warnOfUnlistedCopies(copies []imageCopy) {
 	absent := map[string]string{}
-	for _, serial := range a.doc.Absent {
+	for _, serial := range a.resultDoc.AbsentSerials {
 		absent[strings.TrimLeft(serial, "0")] = serial
 	}
 
 	for _, one := range copies {
 		if listed := absent[strings.TrimLeft(one.Serial, "0")]; listed != "" && one.Serial != "" {
-			a.plane.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.Serial, listed)
+			a.admitter.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.Serial, listed)
 		}
 	}
 
 	if len(copies) > 0 {
-		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.CountWithNoun(len(copies), "waiting machine", "waiting machines"))
+		a.admitter.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.CountWithNoun(len(copies), "waiting machine", "waiting machines"))
 	}
 }
 
-func (a *approvalRun) addChoice(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
+func (a *imageApprovalRun) addChosenCopy(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
 	labels := map[string]string{}
-	maps.Copy(labels, a.labels)
+	maps.Copy(labels, a.flagLabels)
 	maps.Copy(labels, listed)
 	if one.Serial != "" {
-		labels[labelSerial] = serialKey(one.Serial)
+		labels[labelSerial] = normalizeSerial(one.Serial)
 	}
-	if !a.catchUp.WithEach {
+	if !a.catchUp.SendEachToUnconfirmed {
 		labels[naming.UnconfirmedLabel] = labelSerial
 	}
 
 	if b := one.interruptedApproval; b != nil {
 		if matchesApproval(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
-			a.choices = append(a.choices, chosenCopy{one, newMachine{name: b.Name, labels: b.Labels, replacedID: b.Replaces, movedLabelKeys: b.Moved}})
+			a.chosenCopies = append(a.chosenCopies, chosenCopy{one, newMachine{name: b.Name, labels: b.Labels, replacedID: b.Replaces, movedLabelKeys: b.Moved}})
 			return nil
 		}
 		if err := a.checkNotAdmitted(ctx, b); err != nil {
@@ -218,20 +218,20 @@ func (a *approvalRun) addChoice(ctx context.Context, one imageCopy, name string,
 		}
 	}
 
-	n, err := planNewMachine(ctx, a.plane, name, labels, a.replace)
+	n, err := planNewMachine(ctx, a.admitter, name, labels, a.replace)
 	if err == nil {
-		n.noteOldPlugins(a.plane.Call.Notef)
-		a.choices = append(a.choices, chosenCopy{one, n})
+		n.printReplacedPlugins(a.admitter.Call.Notef)
+		a.chosenCopies = append(a.chosenCopies, chosenCopy{one, n})
 	}
 
 	return err
 }
 
 // confirm returns an error unless the user agrees to all choices.
-func (a *approvalRun) confirm(ctx context.Context) error {
-	c := a.plane.Call
+func (a *imageApprovalRun) confirm(ctx context.Context) error {
+	c := a.admitter.Call
 	var forgetful []string
-	for _, one := range a.choices {
+	for _, one := range a.chosenCopies {
 		if strings.HasPrefix(one.Model, join.InMemoryPrefix) {
 			forgetful = append(forgetful, one.name)
 		}
@@ -242,26 +242,26 @@ func (a *approvalRun) confirm(ctx context.Context) error {
 		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a persistent partition")
 	}
 
-	if a.yes || len(a.choices) == 0 {
+	if a.yes || len(a.chosenCopies) == 0 {
 		return nil
 	}
 
 	c.Notef("These machines are waiting. Anyone who has the image can claim any serial number.")
-	for _, one := range a.choices {
+	for _, one := range a.chosenCopies {
 		given := maps.Clone(one.labels)
 		delete(given, labelSerial)
 		delete(given, naming.UnconfirmedLabel)
 		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.FormatPairs(given))
 	}
 
-	if !a.catchUp.WithEach {
+	if !a.catchUp.SendEachToUnconfirmed {
 		c.Notef("They will not receive --each files or --env-file. If you trust them, add --with-each.")
 	}
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
 	}
 
-	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.CountWithNoun(len(a.choices), "machine", "machines")))
+	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.CountWithNoun(len(a.chosenCopies), "machine", "machines")))
 	if err != nil || agreed {
 		return err
 	}
@@ -272,14 +272,14 @@ func (a *approvalRun) confirm(ctx context.Context) error {
 // admitAll admits the chosen machines, and sends them the member list and releases. It stops at the first failure, but
 // still sends those orders to the machines admitted so far. With --from, it skips an interrupted approval that cannot
 // be resumed.
-func (a *approvalRun) admitAll(ctx context.Context) (err error) {
+func (a *imageApprovalRun) admitAll(ctx context.Context) (err error) {
 	var machines []lookup.Machine
 	var codes []string
-	for _, one := range a.choices {
-		id, failure := one.admitAndReplace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
+	for _, one := range a.chosenCopies {
+		id, failure := one.admitAndReplace(ctx, a.admitter, func() (string, error) { return a.admit(ctx, one) })
 		if a.devicesFile != "" && one.cannotResume(failure) {
-			one.blockedReason = fault.Of(failure).Msg
-			a.doc.Blocked = append(a.doc.Blocked, one.doc())
+			one.heldReason = fault.Of(failure).Msg
+			a.resultDoc.HeldCopies = append(a.resultDoc.HeldCopies, one.doc())
 			continue
 		}
 
@@ -290,14 +290,14 @@ func (a *approvalRun) admitAll(ctx context.Context) (err error) {
 
 		codes = append(codes, one.Code().Short)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
-		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.replacedID,
+		a.resultDoc.Admitted = append(a.resultDoc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, ReplacesID: one.replacedID,
 			MachineRef: wire.NewMachineRef(id, one.name)})
 	}
 
-	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
+	queueMemberListAndReleases(ctx, a.admitter, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // after an interrupt, keep the records, so that a rerun submits the orders
-			err = cmp.Or(err, a.plane.Plane.Admissions().EndApproval(code))
+			err = cmp.Or(err, a.admitter.Plane.Admissions().EndApproval(code))
 		}
 	}
 
@@ -305,16 +305,16 @@ func (a *approvalRun) admitAll(ctx context.Context) (err error) {
 	return err
 }
 
-func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error) {
+func (a *imageApprovalRun) admit(ctx context.Context, one chosenCopy) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
 
-	p := a.plane.Plane
+	p := a.admitter.Plane
 	code := one.Code().Short
 	if err := p.Admissions().BeginApproval(code, localstate.Approval{
 		Name:     one.name,
-		Request:  one.sealedRequest,
+		Request:  one.sealedJoinRequest,
 		Labels:   one.labels,
 		Replaces: one.replacedID,
 		Moved:    one.movedLabelKeys,
@@ -324,15 +324,15 @@ func (a *approvalRun) admit(ctx context.Context, one chosenCopy) (string, error)
 
 	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitInterruptGrace, cancel) })()
 
-	answer, err := a.plane.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
+	answer, err := a.admitter.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
 		Name: one.name, Labels: one.newMachine.labels, Scope: "system"})
 	if err != nil && one.interruptedApproval != nil { // the earlier attempt may have admitted it
 		return "", err
 	}
 	if err == nil {
-		err = checkAdmitted(p, one, answer)
+		err = checkAdmitAnswer(p, one, answer)
 	}
 	if err != nil && isRefusal(err) {
 		err = cmp.Or(p.Admissions().EndApproval(code), err)
@@ -362,8 +362,8 @@ func isRefusal(err error) bool {
 	return exit == fault.Refused || exit == fault.Usage || exit == fault.NeedPerson
 }
 
-// checkAdmitted returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
-func checkAdmitted(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnswer) error {
+// checkAdmitAnswer returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
+func checkAdmitAnswer(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnswer) error {
 	if answer.Status != wire.AdmitNew && one.interruptedApproval == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "this installation is already registered at the plane as %q", answer.Machine).
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
@@ -375,18 +375,18 @@ func checkAdmitted(p *localstate.Plane, one chosenCopy, answer wire.AdmitAnswer)
 }
 
 // awaitCheckIns waits for the admitted machines to check in, and sets CheckedIn for those that do so in time.
-func (a *approvalRun) awaitCheckIns(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, arrivalTimeout)
+func (a *imageApprovalRun) awaitCheckIns(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, copiesCheckInTimeout)
 	defer cancel()
 
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		all := true
-		for i, did := range a.doc.Admitted {
+		for i, did := range a.resultDoc.Admitted {
 			if !did.CheckedIn {
-				m, err := a.plane.Machine(ctx, did.Machine)
-				a.doc.Admitted[i].CheckedIn = err == nil && m.Presence == wire.Present
+				m, err := a.admitter.Machine(ctx, did.Machine)
+				a.resultDoc.Admitted[i].CheckedIn = err == nil && m.Presence == wire.Present
 			}
-			all = all && a.doc.Admitted[i].CheckedIn
+			all = all && a.resultDoc.Admitted[i].CheckedIn
 		}
 		if all {
 			return
@@ -403,14 +403,14 @@ func sleep(ctx context.Context, d time.Duration) {
 
 // printResult prints the result. It returns "failure" if that is not nil, or else an error for any machines that still need
 // attention.
-func (a *approvalRun) printResult(failure error) error {
-	c := a.plane.Call
+func (a *imageApprovalRun) printResult(failure error) error {
+	c := a.admitter.Call
 	err := cmp.Or(failure, a.unapprovedError())
 	if c.WantsJSON() {
 		return a.printJSON(err)
 	}
 
-	for _, did := range a.doc.Admitted {
+	for _, did := range a.resultDoc.Admitted {
 		state := "admitted, checked in"
 		if !did.CheckedIn {
 			state = "admitted, joins when it is back"
@@ -418,14 +418,14 @@ func (a *approvalRun) printResult(failure error) error {
 		c.Stdout.Printf("%s  %s  %s  %s\n", did.Machine, did.Name, cmp.Or(did.Serial, "-"), state)
 	}
 
-	for _, obstacle := range a.doc.Blocked {
-		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.Blocked)
+	for _, obstacle := range a.resultDoc.HeldCopies {
+		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.HeldReason)
 	}
 
-	if len(a.doc.Absent) > 0 {
-		c.Notef("not currently waiting: %s", phrase.JoinNamesTruncated(a.doc.Absent))
+	if len(a.resultDoc.AbsentSerials) > 0 {
+		c.Notef("not currently waiting: %s", phrase.JoinNamesTruncated(a.resultDoc.AbsentSerials))
 	}
-	if err == nil && len(a.doc.Admitted) == 0 {
+	if err == nil && len(a.resultDoc.Admitted) == 0 {
 		c.Notef("all machines in the file are already admitted")
 	}
 
@@ -434,24 +434,24 @@ func (a *approvalRun) printResult(failure error) error {
 
 // printJSON prints the result with any error inside the document, because some machines may have been admitted despite
 // the error.
-func (a *approvalRun) printJSON(err error) error {
+func (a *imageApprovalRun) printJSON(err error) error {
 	if err == nil {
-		return a.plane.Call.PrintJSON(a.doc)
+		return a.admitter.Call.PrintJSON(a.resultDoc)
 	}
 	f := fault.Of(err)
-	a.doc.Error = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
-	if err := a.plane.Call.PrintJSON(a.doc); err != nil {
+	a.resultDoc.Error = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+	if err := a.admitter.Call.PrintJSON(a.resultDoc); err != nil {
 		return err
 	}
 	return &command.SilentExit{Status: f.ExitStatus}
 }
 
-func (a *approvalRun) unapprovedError() error {
+func (a *imageApprovalRun) unapprovedError() error {
 	switch {
-	case len(a.doc.Blocked) > 0:
-		return fault.New(fault.Refused, "held", "%s held", phrase.CountWithNoun(len(a.doc.Blocked), "request is", "requests are")).
-			WithHint("%s", cmp.Or(strings.Join(a.waitingCopies.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
-	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
+	case len(a.resultDoc.HeldCopies) > 0:
+		return fault.New(fault.Refused, "held", "%s held", phrase.CountWithNoun(len(a.resultDoc.HeldCopies), "request is", "requests are")).
+			WithHint("%s", cmp.Or(strings.Join(a.waitingCopies.approveCommandHints(a.resultDoc.HeldCopies), "\n"), "flash these machines with a current image"))
+	case len(a.resultDoc.Admitted) == 0 && len(a.resultDoc.AbsentSerials) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").
 			WithHint("power on the machines, then run the command again")
 	}

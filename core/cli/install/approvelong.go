@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// keyExchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
+// longCodeExchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
 // long code (R7). It is zero for a short code.
-type keyExchange struct {
-	audienceKey  orderformat.AudienceKey
-	sealedSigner []byte // the login key, for the machine
+type longCodeExchange struct {
+	audienceKey    orderformat.AudienceKey
+	sealedLoginKey []byte // the login key, for the machine
 }
 
 // openKeyExchange decrypts the machine's encryption key with the long code, and encrypts the user's login key for the
 // machine. It runs before the approval, so that a mistyped code admits nothing.
-func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x keyExchange, err error) {
+func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x longCodeExchange, err error) {
 	if !code.IsLong() {
 		return x, nil
 	}
@@ -39,7 +39,7 @@ func openKeyExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment)
 		return x, err
 	}
 
-	x.sealedSigner, err = code.SealSigner(key)
+	x.sealedLoginKey, err = code.SealSigner(key)
 	return x, err
 }
 
@@ -48,10 +48,10 @@ func longCodeUnsupported(code join.Code) error {
 		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.FormatCode(code.Short))
 }
 
-// savePending saves the machine's encryption key locally before the approval, because the plane discards it once the machine
+// savePendingApproval saves the machine's encryption key locally before the approval, because the plane discards it once the machine
 // is approved.
-func (x keyExchange) savePending(p *localstate.Plane, code join.Code, name string) error {
-	if x.sealedSigner == nil {
+func (x longCodeExchange) savePendingApproval(p *localstate.Plane, code join.Code, name string) error {
+	if x.sealedLoginKey == nil {
 		return nil
 	}
 	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
@@ -71,8 +71,8 @@ func withInterruptedHint(p *localstate.Plane, code join.Code, err error) error {
 
 // storeAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
 // the user gave, or "".
-func (x keyExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
-	if x.sealedSigner == nil {
+func (x longCodeExchange) storeAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
+	if x.sealedLoginKey == nil {
 		return
 	}
 

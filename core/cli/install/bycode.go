@@ -16,21 +16,21 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// codeAdmitter stands in for the plane client during an install without a login session. It shows a code, and the
+// approvalCodeAdmitter stands in for the plane client during an install without a login session. It shows a code, and the
 // plane admits the machine when a logged-in user approves that code (R7). Every machine is therefore
 // still admitted by a logged-in user (R8).
-type codeAdmitter struct {
+type approvalCodeAdmitter struct {
 	client         *planeclient.Client
 	call           *command.Call
 	clearProgress  func() // removes the progress line before a message
-	report         wire.EnrollReport
+	enrollReport   wire.EnrollReport
 	approvalAnswer wire.EnrollPollAnswer
 }
 
-// anonymousClient returns the selected plane and an unauthenticated client, so that an install can be approved with a
-// code. "was" is the error from the attempt to connect normally. anonymousClient returns that error unchanged if fleet
+// fallBackToAnonymous returns the selected plane and an unauthenticated client, so that an install can be approved with a
+// code. "was" is the error from the attempt to connect normally. fallBackToAnonymous returns that error unchanged if fleet
 // cannot prompt, or if the problem is anything other than a missing login.
-func anonymousClient(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
+func fallBackToAnonymous(c *factory.Call, was error) (*localstate.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
 	if f == nil || f.Code != wire.CodeLoginRequired || c.Factory.Identity.HasAutomationToken() || !c.Interactive() {
 		return nil, nil, was
@@ -44,10 +44,10 @@ func anonymousClient(c *factory.Call, was error) (*localstate.Plane, *planeclien
 }
 
 // SetReport stores the machine's description of itself, which is shown to the approver.
-func (b *codeAdmitter) SetReport(r wire.EnrollReport) { b.report = r }
+func (b *approvalCodeAdmitter) SetReport(r wire.EnrollReport) { b.enrollReport = r }
 
 // Admit prints an approval code and waits until a logged-in user approves it.
-func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+func (b *approvalCodeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	installation, err := secret.ParseDigest(r.InstallationDigest)
 	if err != nil {
 		return wire.AdmitAnswer{}, err
@@ -59,7 +59,7 @@ func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.Adm
 	}
 
 	approve := "fleet approve "
-	b.approvalAnswer, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
+	b.approvalAnswer, err = planeclient.EnrollAndAwaitApproval(ctx, b.client, planeclient.ApprovalRequest{InstallationDigest: installation, CredentialDigest: credential, Report: b.enrollReport,
 		ShowCode: func(a wire.EnrollAnswer) {
 			b.clearProgress()
 			args := []string{a.Code}
@@ -77,7 +77,7 @@ func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.Adm
 			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
 		},
 		OnNotice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
-	if errors.Is(err, planeclient.ErrNoApprovals) {
+	if errors.Is(err, planeclient.ErrGateTokenRequired) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
 			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",
 				command.Quote(b.client.URL()))
@@ -91,7 +91,7 @@ func (b *codeAdmitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.Adm
 
 // Machine builds a machine record from the approval response, because fetching the real record would need a
 // login session. The installer checks that the agent reports the same machine.
-func (b *codeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
+func (b *approvalCodeAdmitter) Machine(_ context.Context, id string) (wire.Machine, error) {
 	if id != b.approvalAnswer.Machine || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 	}
@@ -99,6 +99,6 @@ func (b *codeAdmitter) Machine(_ context.Context, id string) (wire.Machine, erro
 }
 
 // Delete always fails, because deleting a machine needs a login session.
-func (b *codeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
+func (b *approvalCodeAdmitter) Delete(context.Context, string) (wire.DeleteAnswer, error) {
 	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 }

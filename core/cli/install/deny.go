@@ -38,9 +38,9 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 
-	did, err := client.Deny(ctx, code.Short)
+	did, err := client.DenyEnrollment(ctx, code.Short)
 	return c.PrintResult(phrase.WithMachineRef(did.Machine, did.Name, did), err, func() error {
-		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
+		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeEnrollReport(did.Report))
 		return err
 	})
 }

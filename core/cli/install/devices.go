@@ -24,17 +24,17 @@ const (
 	maxRowErrors   = 10      // that are reported
 )
 
-// device is a row of the table.
-type device struct {
-	line         int
+// deviceRow is a row of the table.
+type deviceRow struct {
+	lineNumber   int
 	serial, name string
 	labels       map[string]string
 }
 
-// deviceColumn returns what a heading means: serial, name, label.KEY, or "" for another column.
-func deviceColumn(heading string) string {
+// deviceColumnForHeading returns what a heading means: serial, name, label.KEY, or "" for another column.
+func deviceColumnForHeading(heading string) string {
 	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
-	if column := tableColumn(heading); strings.HasPrefix(column, "label.") {
+	if column := hostColumnForHeading(heading); strings.HasPrefix(column, "label.") {
 		return column
 	}
 	switch strings.ToLower(strings.Join(strings.FieldsFunc(heading, func(c rune) bool { return strings.ContainsRune(" \u00a0\r\n_-./#", c) }), "")) {
@@ -46,10 +46,10 @@ func deviceColumn(heading string) string {
 	return ""
 }
 
-func isSerialHeading(cell string) bool { return deviceColumn(cell) == "serial" }
+func isSerialHeading(cell string) bool { return deviceColumnForHeading(cell) == "serial" }
 
-// openDevices returns a reader that has read the header, and the header. It tries each separator, and skips titles.
-func openDevices(text []byte) (r *csv.Reader, header []string) {
+// openDevicesCSV returns a reader that has read the header, and the header. It tries each separator, and skips titles.
+func openDevicesCSV(text []byte) (r *csv.Reader, header []string) {
 	for _, separator := range ",;\t|" {
 		tried := csv.NewReader(bytes.NewReader(text))
 		tried.Comma = separator
@@ -67,7 +67,7 @@ func openDevices(text []byte) (r *csv.Reader, header []string) {
 	return r, header
 }
 
-func readDevices(file string, notef func(string, ...any)) ([]device, error) {
+func readDevices(file string, notef func(string, ...any)) ([]deviceRow, error) {
 	text, err := textfile.ReadDecoded(file, maxDevicesFile)
 	if err != nil {
 		return nil, fault.Usagef("cannot read --from: %w", err)
@@ -83,12 +83,12 @@ func readDevices(file string, notef func(string, ...any)) ([]device, error) {
 var bareFormula = regexp.MustCompile(`(?m)(^|[,;\t|])=("[^"\n]*")`)
 
 // parseDevices returns all rows or none. No two rows have the same serial number or name.
-func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
+func parseDevices(text []byte, notef func(string, ...any)) ([]deviceRow, error) {
 	if bytes.HasPrefix(text, []byte("PK\x03\x04")) {
 		return nil, errors.New("the file is a workbook; save it as CSV")
 	}
 
-	r, header := openDevices(bareFormula.ReplaceAll(text, []byte("$1$2")))
+	r, header := openDevicesCSV(bareFormula.ReplaceAll(text, []byte("$1$2")))
 	if header == nil {
 		return nil, errors.New("the file has no serial column; example header: serial,name,label.role")
 	}
@@ -98,7 +98,7 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 		return nil, err
 	}
 
-	var devices []device
+	var devices []deviceRow
 	var problems []string
 	seen := map[string]int{}
 	for len(problems) < maxRowErrors {
@@ -110,21 +110,21 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 			return nil, err
 		}
 
-		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumn(cell) })
+		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumnForHeading(cell) })
 		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isCommentRow(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
 			continue
 		}
 
 		d, err := parseDevice(columns, cells)
-		d.line, _ = r.FieldPos(0)
-		for _, value := range []string{"the serial number " + serialKey(d.serial), "the name " + d.name} {
+		d.lineNumber, _ = r.FieldPos(0)
+		for _, value := range []string{"the serial number " + normalizeSerial(d.serial), "the name " + d.name} {
 			if err == nil && seen[value] > 0 {
 				err = fmt.Errorf("%s also appears on line %d", value, seen[value])
 			}
-			seen[value] = d.line
+			seen[value] = d.lineNumber
 		}
 		if err != nil {
-			problems = append(problems, fmt.Sprintf("line %d: %s", d.line, err))
+			problems = append(problems, fmt.Sprintf("line %d: %s", d.lineNumber, err))
 		}
 
 		devices = append(devices, d)
@@ -148,8 +148,8 @@ func isCommentRow(first string, rest []string) bool {
 func deviceColumns(header []string, notef func(string, ...any)) ([]string, error) {
 	columns := make([]string, len(header))
 	for i, heading := range header {
-		columns[i] = deviceColumn(heading)
-		warnOfOddLabel(columns[i], notef)
+		columns[i] = deviceColumnForHeading(heading)
+		warnOfLabelColumnTypo(columns[i], notef)
 		switch column := columns[i]; {
 		case column == "" && strings.TrimSpace(heading) != "":
 			notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
@@ -166,14 +166,14 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 // roundedNumber matches a long number that a spreadsheet has rounded to scientific notation, such as 1.23E+11.
 var roundedNumber = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
 
-func parseDevice(columns, cells []string) (device, error) {
-	d := device{labels: map[string]string{}}
-	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumn(cell) == "name" }) {
+func parseDevice(columns, cells []string) (deviceRow, error) {
+	d := deviceRow{labels: map[string]string{}}
+	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumnForHeading(cell) == "name" }) {
 		return d, errors.New("unexpected second header; all rows must use the columns of the first")
 	}
 
 	for i, cell := range cells {
-		switch cell = cellText(cell); {
+		switch cell = stripSpreadsheetQuoting(cell); {
 		case cell == "":
 		case i >= len(columns):
 			return d, errors.New("the row has more cells than the header")
@@ -202,11 +202,11 @@ func parseDevice(columns, cells []string) (device, error) {
 	}
 
 	d.serial = join.SanitizeDescription(d.serial)
-	return d, checkNaming(d.name, d.labels)
+	return d, checkNameAndLabels(d.name, d.labels)
 }
 
-// cellText strips the ="…" or leading apostrophe with which users make a spreadsheet treat a number as text.
-func cellText(cell string) string {
+// stripSpreadsheetQuoting strips the ="…" or leading apostrophe with which users make a spreadsheet treat a number as text.
+func stripSpreadsheetQuoting(cell string) string {
 	cell = strings.TrimSpace(cell)
 	if inner, isFormula := strings.CutPrefix(cell, `="`); isFormula {
 		return strings.TrimSuffix(inner, `"`)

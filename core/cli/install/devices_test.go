@@ -78,7 +78,7 @@ func FuzzParseDevices(f *testing.F) {
 		devices, _ := parseDevices(text, noNotes)
 		seen := map[string]bool{}
 		for _, d := range devices {
-			key := serialKey(d.serial)
+			key := normalizeSerial(d.serial)
 			if key == "" || d.name == "" || seen[key] {
 				t.Errorf("accepted %+v", d)
 			}
@@ -103,8 +103,8 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 
 	const hardware = "00:1b:44:11:3a:b7"
 	repeated := ask(current, "repeated")
-	entries := []localstate.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: serialKey(hardware)}}}
-	w, unknown := decryptRequests([]team.Image{record(current, false), record(retired, true), {}}, entries, [][]byte{
+	entries := []localstate.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: normalizeSerial(hardware)}}}
+	w, unknown := decryptJoinRequests([]team.Image{record(current, false), record(retired, true), {}}, entries, [][]byte{
 		repeated, repeated, ask(current, "twin"), ask(current, "TWIN"), ask(current, ""), ask(current, hardware),
 		ask(current, "stolen"), ask(retired, "STOLEN"), ask(join.NewImageKey(), "stranger"), []byte("junk"),
 	})
@@ -116,8 +116,8 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 	}
 
 	for _, one := range w.copies {
-		if one.blockedReason != want[one.Serial] {
-			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.blockedReason)
+		if one.heldReason != want[one.Serial] {
+			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.heldReason)
 		}
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// findFormerName returns the name of the machine that used to be on a reinstalled server, or "". Without it, the new
+// confirmFormerName returns the name of the machine that used to be on a reinstalled server, or "". Without it, the new
 // machine would be named after the host, and fleet would not see which machine it replaces.
 //
 // A network address can pass to a different device, so the user must either have typed the old machine's ID or confirm
 // at a prompt.
-func (opts *installOptions) findFormerName(
+func (opts *installOptions) confirmFormerName(
 	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
 ) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
@@ -26,7 +26,7 @@ func (opts *installOptions) findFormerName(
 		return "", nil
 	}
 
-	old, found := formerMachine(ctx, e, p, client, o)
+	old, found := stoppedMachineAtHost(ctx, e, p, client, o)
 	prompt := newConfirmFunc(e.Call.Call, opts.yes, func() {})
 	switch {
 	case !found, typedID && old.ID != opts.host:
@@ -47,20 +47,20 @@ func (opts *installOptions) findFormerName(
 	return old.Name, nil
 }
 
-// formerMachine returns the only machine that has a link to the install's server and account, if it no longer runs.
-func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
-	route, err := e.Resolver.ResolveChain(ctx, o.Host, o.SSH)
+// stoppedMachineAtHost returns the only machine that has a link to the install's server and account, if it no longer runs.
+func stoppedMachineAtHost(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
+	route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSH)
 	if err != nil { // the install reports it
 		return old, false
 	}
 
-	links := slices.DeleteFunc(planeops.KnownLinks(p), func(l localstate.Link) bool {
+	links := slices.DeleteFunc(planeops.LinksOrNil(p), func(l localstate.Link) bool {
 		sameAccount := l.UsesSudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
 		if !sameAccount {
 			return true
 		}
-		its, err := l.ResolveChain(ctx, e.Resolver)
-		return err != nil || serverOf(its) != serverOf(route)
+		its, err := l.ResolveChain(ctx, e.SSHResolver)
+		return err != nil || finalServerOf(its) != finalServerOf(route)
 	})
 	if len(links) != 1 {
 		return old, false

@@ -40,26 +40,26 @@ const (
 // hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a user can correct the
 // file in one go, and comes before any host is changed.
 type hostList struct {
-	baseOptions            install.Options
-	hosts                  []install.Options
-	source                 string // where the hosts come from, for errors
-	mistakes               []string
-	unusableNames          []string          // quoted; see nameOption
-	hostSeenAt, nameSeenAt map[string]string // where each host and each name was seen
+	baseOptions                    install.Options
+	hosts                          []install.Options
+	sourceDescription              string // where the hosts come from, for errors
+	parseErrors                    []string
+	unusableNames                  []string          // quoted; see nameOptionIfValid
+	positionByHost, positionByName map[string]string // where each host and each name was seen
 }
 
 func newHostList(base install.Options) *hostList {
-	return &hostList{baseOptions: base, source: "the hosts file", hostSeenAt: map[string]string{}, nameSeenAt: map[string]string{}}
+	return &hostList{baseOptions: base, sourceDescription: "the hosts file", positionByHost: map[string]string{}, positionByName: map[string]string{}}
 }
 
-// addMistake records a mistake. "where" is a place such as "line 3".
-func (l *hostList) addMistake(where string, err error) {
-	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of %s: %s", where, l.source, err))
+// addParseError records a mistake. "where" is a place such as "line 3".
+func (l *hostList) addParseError(where string, err error) {
+	l.parseErrors = append(l.parseErrors, fmt.Sprintf("%s of %s: %s", where, l.sourceDescription, err))
 }
 
-// nameOption returns the option that names a machine after its entry in a table or an inventory. It returns nil if that
+// nameOptionIfValid returns the option that names a machine after its entry in a table or an inventory. It returns nil if that
 // is not a valid name, and the machine then gets its default name. "address" is the entry's separate address, or "".
-func (l *hostList) nameOption(host, address string) []string {
+func (l *hostList) nameOptionIfValid(host, address string) []string {
 	if naming.CheckName(host) == nil {
 		return []string{"name=" + host}
 	}
@@ -77,15 +77,17 @@ func (l *hostList) warnOfUnusableNames(c *command.Call) {
 	}
 }
 
-// isFull reports whether the list has too many errors or hosts to continue reading.
-func (l *hostList) isFull() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
+// exceedsLimits reports whether the list has too many errors or hosts to continue reading.
+func (l *hostList) exceedsLimits() bool {
+	return len(l.parseErrors) > maxHostErrors || len(l.hosts) > maxHosts
+}
 
-// add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
+// addHostLine adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
 // name can have a range of the same length. "own" can have a key file and a jump host for these hosts.
-func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
-	hosts, err := expandHost(words[0])
+func (l *hostList) addHostLine(where string, words []string, own sshconfig.Flags) {
+	hosts, err := expandHostRange(words[0])
 	if err != nil {
-		l.addMistake(where, err)
+		l.addParseError(where, err)
 		return
 	}
 
@@ -94,17 +96,17 @@ func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
 	if at >= 0 {
 		if names, err = nameset.Expand(options[at]); err != nil || len(names) != len(hosts) {
-			l.addMistake(where, fmt.Errorf("invalid name range %q: must expand to %d names, one per host", options[at], len(hosts)))
+			l.addParseError(where, fmt.Errorf("invalid name range %q: must expand to %d names, one per host", options[at], len(hosts)))
 			return
 		}
 	}
 
-	before := len(l.mistakes)
-	for i := 0; i < len(hosts) && len(l.mistakes) == before; i++ { // the other hosts would repeat the mistakes
+	before := len(l.parseErrors)
+	for i := 0; i < len(hosts) && len(l.parseErrors) == before; i++ { // the other hosts would repeat the mistakes
 		if at >= 0 {
 			options[at] = names[i]
 		}
-		l.addOne(where, hosts[i], options, own)
+		l.addHost(where, hosts[i], options, own)
 	}
 }
 
@@ -113,7 +115,7 @@ var hostRange = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`\[(\d+:\d+|[a-z]:[a-z]|\d+([-,]\d+)+)\]`)
 })
 
-func expandHost(word string) ([]string, error) {
+func expandHostRange(word string) ([]string, error) {
 	if !hostRange().MatchString(word) {
 		return []string{word}, nil
 	}
@@ -124,7 +126,7 @@ func expandHost(word string) ([]string, error) {
 	return hosts, nil
 }
 
-func (l *hostList) addOne(where, host string, options []string, own sshconfig.Flags) {
+func (l *hostList) addHost(where, host string, options []string, own sshconfig.Flags) {
 	o := l.baseOptions
 	o.Host = host
 	o.Labels = maps.Clone(l.baseOptions.Labels)
@@ -135,52 +137,52 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 	}
 
 	if err := checkHost(host); err != nil {
-		l.addMistake(where, err)
-	} else if first := l.hostSeenAt[routeName(o)]; first != "" {
-		l.addMistake(where, fmt.Errorf("%s is a duplicate of %s", host, first))
+		l.addParseError(where, err)
+	} else if first := l.positionByHost[hostAndJumpName(o)]; first != "" {
+		l.addParseError(where, fmt.Errorf("%s is a duplicate of %s", host, first))
 	}
 
 	given := map[string]bool{}
 	for _, w := range options {
 		key, _, _ := strings.Cut(w, "=")
 		if err := setHostOption(&o, w); err != nil {
-			l.addMistake(where, err)
+			l.addParseError(where, err)
 		} else if given[key] && !strings.EqualFold(key, "fingerprint") {
-			l.addMistake(where, fmt.Errorf("%s is given twice", key))
+			l.addParseError(where, fmt.Errorf("%s is given twice", key))
 		}
 		given[key] = true
 	}
 
-	if err := checkNaming(o.Name, o.Labels); err != nil {
-		l.addMistake(where, err)
+	if err := checkNameAndLabels(o.Name, o.Labels); err != nil {
+		l.addParseError(where, err)
 	}
-	if first := l.nameSeenAt[o.Name]; o.Name != "" && first != "" {
-		l.addMistake(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
+	if first := l.positionByName[o.Name]; o.Name != "" && first != "" {
+		l.addParseError(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
 	}
 
-	l.hostSeenAt[routeName(o)] = where
-	l.nameSeenAt[o.Name] = where
+	l.positionByHost[hostAndJumpName(o)] = where
+	l.positionByName[o.Name] = where
 	l.hosts = append(l.hosts, o)
 }
 
-// routeName tells apart hosts that have the same private address behind different jump hosts.
-func routeName(o install.Options) string {
+// hostAndJumpName tells apart hosts that have the same private address behind different jump hosts.
+func hostAndJumpName(o install.Options) string {
 	if o.SSH.ProxyJump == "" {
 		return o.Host
 	}
 	return o.Host + " via " + o.SSH.ProxyJump
 }
 
-func (l *hostList) result() ([]install.Options, error) {
-	if len(l.mistakes) > maxHostErrors {
-		l.mistakes = append(l.mistakes[:maxHostErrors], "the file has more errors")
+func (l *hostList) hostsOrError() ([]install.Options, error) {
+	if len(l.parseErrors) > maxHostErrors {
+		l.parseErrors = append(l.parseErrors[:maxHostErrors], "the file has more errors")
 	}
 
 	switch {
 	case len(l.hosts) > maxHosts:
 		return nil, fault.Usagef("more than %d hosts", maxHosts)
-	case len(l.mistakes) > 0:
-		return nil, fault.Usagef("%s", strings.Join(l.mistakes, "\n"))
+	case len(l.parseErrors) > 0:
+		return nil, fault.Usagef("%s", strings.Join(l.parseErrors, "\n"))
 	case len(l.hosts) == 0:
 		return nil, fault.Usagef("the hosts file contains no hosts")
 	}
@@ -193,27 +195,27 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	list := newHostList(base)
 	s := bufio.NewScanner(textfile.NewReader(r))
 	n := 1
-	for ; !list.isFull() && s.Scan(); n++ {
+	for ; !list.exceedsLimits() && s.Scan(); n++ {
 		where := fmt.Sprintf("line %d", n)
 		words, err := splitHostLine(s.Text())
 		if err != nil {
-			list.addMistake(where, err)
+			list.addParseError(where, err)
 		}
 		if len(words) > 0 {
-			list.add(where, words, sshconfig.Flags{})
+			list.addHostLine(where, words, sshconfig.Flags{})
 		}
 	}
 
 	switch err := s.Err(); {
 	case errors.Is(err, bufio.ErrTooLong):
-		list.mistakes = append(list.mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
+		list.parseErrors = append(list.parseErrors, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
 	case errors.Is(err, textfile.ErrEncoding):
 		return nil, fault.Usagef("cannot read the hosts file: %s", err)
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
 	}
 
-	return list.result()
+	return list.hostsOrError()
 }
 
 // networkPattern matches the ways in which users write several addresses: with a prefix length, a netmask, a dash or a wildcard.
@@ -330,11 +332,11 @@ const maxHostsFile = 64 << 20
 func readHosts(ctx context.Context, c *command.Call, o install.Options, file string) ([]install.Options, error) {
 	if file == "" {
 		list := newHostList(o)
-		list.source = "the command line"
+		list.sourceDescription = "the command line"
 		for i, host := range c.Args {
-			list.add(fmt.Sprintf("host %d", i+1), []string{host}, sshconfig.Flags{})
+			list.addHostLine(fmt.Sprintf("host %d", i+1), []string{host}, sshconfig.Flags{})
 		}
-		return list.result()
+		return list.hostsOrError()
 	}
 
 	if info, err := os.Stat(file); err == nil && info.IsDir() {
@@ -364,13 +366,13 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
 			WithHint("%s", c.RerunCommand(command.WithShellPrefix(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithFlagValue("hosts", "-")))
-	case isStaticJSON(text):
+	case isStaticJSONInventory(text):
 		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		return parseInventory(c, o, text, ansibleDefaults{})
-	case isTable(file, text):
-		return parseTable(c, o, text)
-	case isInventory(text):
+	case isHostsCSV(file, text):
+		return parseHostsCSV(c, o, text)
+	case isAnsibleInventory(text):
 		return readInventory(ctx, c, o, file)
 	}
 

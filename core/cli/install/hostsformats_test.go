@@ -161,11 +161,11 @@ func FuzzHostsFormats(f *testing.F) {
 		c := &command.Call{Stderr: command.NewText(io.Discard)}
 		base := install.Options{Labels: map[string]string{}}
 		hosts, _ := parseInventory(c, base, []byte(text), ansibleDefaults{})
-		if isTable("hosts.csv", []byte(text)) {
-			hosts, _ = parseTable(c, base, []byte(text))
+		if isHostsCSV("hosts.csv", []byte(text)) {
+			hosts, _ = parseHostsCSV(c, base, []byte(text))
 		}
 		for _, h := range hosts {
-			if err := cmp.Or(checkHost(h.Host), checkNaming(h.Name, h.Labels)); err != nil {
+			if err := cmp.Or(checkHost(h.Host), checkNameAndLabels(h.Name, h.Labels)); err != nil {
 				t.Errorf("%q is accepted: %v", h.Host, err)
 			}
 		}
@@ -233,8 +233,8 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 		`-o ProxyCommand=ssh -W %h:%p gate`:                          "refused",
 	} {
 		variables := inventoryVariables{"ansible_ssh_common_args": []byte(strconv.Quote(args))}
-		route, err := variables.route(ansibleDefaults{}, sshconfig.Flags{})
-		got := fmt.Sprint(route.jump, " ", route.hasOtherArgs)
+		route, err := variables.sshRoute(ansibleDefaults{}, sshconfig.Flags{})
+		got := fmt.Sprint(route.jumpHosts, " ", route.hasOtherArgs)
 		if err != nil {
 			got = "refused"
 		}
@@ -243,11 +243,11 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 		}
 
 		staysRefused := want == "refused" && !strings.Contains(args, "-F")
-		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{ConfigFile: "ssh.cfg"}); (err != nil) != staysRefused {
+		if _, err := variables.sshRoute(ansibleDefaults{}, sshconfig.Flags{ConfigFile: "ssh.cfg"}); (err != nil) != staysRefused {
 			t.Errorf("%s with -F: %v", args, err)
 		}
 
-		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{ProxyJump: "gate"}); err != nil {
+		if _, err := variables.sshRoute(ansibleDefaults{}, sshconfig.Flags{ProxyJump: "gate"}); err != nil {
 			t.Errorf("%s with -J: %v", args, err)
 		}
 	}
@@ -256,8 +256,8 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 func FuzzRouteOfInventory(f *testing.F) {
 	f.Add(`-o ProxyCommand="ssh -p 2222 -W %h:%p -q ops@gate"`)
 	f.Fuzz(func(t *testing.T, line string) {
-		if route, err := routeOf(line, false); err == nil && (strings.ContainsAny(route.jump, " $`;") || strings.HasPrefix(route.jump, "-")) {
-			t.Errorf("the jump host is %q", route.jump)
+		if route, err := parseSSHRoute(line, false); err == nil && (strings.ContainsAny(route.jumpHosts, " $`;") || strings.HasPrefix(route.jumpHosts, "-")) {
+			t.Errorf("the jump host is %q", route.jumpHosts)
 		}
 	})
 }
@@ -278,7 +278,7 @@ func TestOrdinaryListsOfHosts(t *testing.T) {
 		}
 	}
 
-	if !isInventory([]byte("[web]  # the shop\nweb1\n")) {
+	if !isAnsibleInventory([]byte("[web]  # the shop\nweb1\n")) {
 		t.Error("a comment hides the section")
 	}
 }

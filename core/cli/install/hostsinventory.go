@@ -30,16 +30,16 @@ import (
 // This file reads hosts from an Ansible inventory. ansible-inventory parses it, because only Ansible knows all of its
 // formats, its ranges and its group_vars.
 
-// isInventory reports whether a text has a line that only an inventory has: a section, a variable of Ansible, or YAML.
+// isAnsibleInventory reports whether a text has a line that only an inventory has: a section, a variable of Ansible, or YAML.
 // Every such line is a mistake in fleet's own format.
-func isInventory(text []byte) bool {
+func isAnsibleInventory(text []byte) bool {
 	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*([#;].*)?$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).
 		Match(text)
 }
 
-// isStaticJSON reports whether a text is a YAML inventory in JSON syntax. Its hosts and children are objects, whereas
+// isStaticJSONInventory reports whether a text is a YAML inventory in JSON syntax. Its hosts and children are objects, whereas
 // ansible-inventory --list prints arrays.
-func isStaticJSON(text []byte) bool {
+func isStaticJSONInventory(text []byte) bool {
 	var groups map[string]struct {
 		Hosts    json.RawMessage `json:"hosts"`
 		Children json.RawMessage `json:"children"`
@@ -65,7 +65,7 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 
-	text, err := runAnsible(ctx, c, extensionEnv(file), program, "--list", "--inventory="+file)
+	text, err := runAnsible(ctx, c, inventoryExtensionEnv(file), program, "--list", "--inventory="+file)
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
@@ -82,9 +82,9 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
 
-// extensionEnv returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
+// inventoryExtensionEnv returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
 // extensions only in lower case.
-func extensionEnv(file string) []string {
+func inventoryExtensionEnv(file string) []string {
 	ext := filepath.Ext(file)
 	if lower := strings.ToLower(ext); lower != ext && slices.Contains([]string{".json", ".yaml", ".yml"}, lower) {
 		return []string{"ANSIBLE_INVENTORY_PLUGIN_EXTS=" + ext}
@@ -133,8 +133,8 @@ func utf8Locale() string {
 // ansibleDefaults holds the settings from ansible.cfg and Ansible's environment variables, which apply to hosts that do
 // not set their own.
 type ansibleDefaults struct {
-	user, port, identity string
-	sshArguments         map[string]string // by sshArgumentSettings
+	user, port, privateKeyFile string
+	sshArgsBySetting           map[string]string // by sshArgumentSettings
 }
 
 // parseAnsibleDefaults reads the lines "NAME(SOURCE) = VALUE" of ansible-config dump.
@@ -147,10 +147,10 @@ func parseAnsibleDefaults(dump []byte) ansibleDefaults {
 		return string(found[1])
 	}
 
-	defaults := ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), identity: setting("DEFAULT_PRIVATE_KEY_FILE"),
-		sshArguments: map[string]string{}}
+	defaults := ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), privateKeyFile: setting("DEFAULT_PRIVATE_KEY_FILE"),
+		sshArgsBySetting: map[string]string{}}
 	for _, name := range sshArgumentSettings {
-		defaults.sshArguments[name] = setting(name)
+		defaults.sshArgsBySetting[name] = setting(name)
 	}
 
 	return defaults
@@ -160,8 +160,8 @@ func parseAnsibleDefaults(dump []byte) ansibleDefaults {
 type inventoryGroup struct {
 	Hosts     []string                      `json:"hosts"`
 	Children  []string                      `json:"children"`
-	Variables map[string]inventoryVariables `json:"hostvars"` // only in the member _meta
-	Shared    inventoryVariables            `json:"vars"`
+	HostVars  map[string]inventoryVariables `json:"hostvars"` // only in the member _meta
+	GroupVars inventoryVariables            `json:"vars"`
 }
 
 // UnmarshalJSON also takes a list of hosts, which a script may print for a group.
@@ -207,7 +207,7 @@ func (v inventoryVariables) firstValue(names ...string) (string, error) {
 	return "", nil
 }
 
-// firstValueWithoutComment is like text, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
+// firstValueWithoutComment is like firstValue, for a value that cannot contain a comment. In a [GROUP:vars] section, Ansible makes the rest of the
 // line part of the value.
 func (v inventoryVariables) firstValueWithoutComment(names ...string) (string, error) {
 	text, err := v.firstValue(names...)
@@ -245,28 +245,28 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	return becomes, err
 }
 
-// route finds the jump host, user and port in a host's ssh arguments, reading them in the order in which Ansible passes
+// sshRoute finds the jump host, user and port in a host's ssh arguments, reading them in the order in which Ansible passes
 // them to ssh. If the user's own flags ("typed") specify a proxy, those win, and arguments that fleet cannot translate
 // are not an error.
-func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flags) (inventoryRoute, error) {
+func (v inventoryVariables) sshRoute(defaults ansibleDefaults, typed sshconfig.Flags) (inventoryRoute, error) {
 	var line strings.Builder
 	var unreadable error
 	for _, name := range sshArgumentSettings {
 		args, err := v.firstValue("ansible_" + name)
 		if _, isSet := v["ansible_"+name]; !isSet {
-			args = defaults.sshArguments[name]
+			args = defaults.sshArgsBySetting[name]
 		}
 		line.WriteString(args + " ")
 		unreadable = cmp.Or(unreadable, err)
 	}
 
-	route, err := routeOf(line.String(), typed.ConfigFile != "")
+	route, err := parseSSHRoute(line.String(), typed.ConfigFile != "")
 	err = cmp.Or(unreadable, err)
 	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
 	typesProxy := typed.ProxyJump != "" || typed.Transport != "" || slices.ContainsFunc(typed.Options, isProxy)
 	switch {
 	case typesProxy:
-		route.jump = ""
+		route.jumpHosts = ""
 		route.hasOtherArgs = route.hasOtherArgs || err != nil
 	case err != nil:
 		return route, fmt.Errorf("cannot determine how to reach the host, because %w; specify the route with -J, -o ProxyCommand or -F", err)
@@ -296,7 +296,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 
 	dropped := map[string]bool{}
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.CompareNatural) {
-		variables := variablesOf(host, memberships[host], groups, depths)
+		variables := mergeHostVariables(host, memberships[host], groups, depths)
 		connection, _ := variables.firstValue("ansible_connection")
 		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
 			skipped = append(skipped, host)
@@ -310,13 +310,13 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			}
 		}
 
-		if route, err := variables.route(defaults, base.SSH); err == nil && route.hasOtherArgs {
+		if route, err := variables.sshRoute(defaults, base.SSH); err == nil && route.hasOtherArgs {
 			withOptions = append(withOptions, host)
 		}
 		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
-			list.addMistake("the host "+host, err)
+			list.addParseError("the host "+host, err)
 		}
-		if list.isFull() {
+		if list.exceedsLimits() {
 			break
 		}
 	}
@@ -337,7 +337,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	}
 
 	list.warnOfUnusableNames(c)
-	return list.result()
+	return list.hostsOrError()
 }
 
 // addInventoryHost adds one inventory host to the list. It gives the variables the same precedence as Ansible's ssh
@@ -348,13 +348,13 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 	port, portErr := variables.firstValueWithoutComment("ansible_ssh_port", "ansible_port")
 	identity, identityErr := variables.firstValueWithoutComment("ansible_ssh_private_key_file", "ansible_private_key_file")
 
-	route, routeErr := variables.route(defaults, list.baseOptions.SSH)
+	route, routeErr := variables.sshRoute(defaults, list.baseOptions.SSH)
 	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
 	}
 
-	words := []string{destinationOf(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
-	words = append(words, list.nameOption(host, address)...)
+	words := []string{formatSSHDestination(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
+	words = append(words, list.nameOptionIfValid(host, address)...)
 	for _, group := range groups {
 		if wire.CheckName("group."+group) == nil {
 			words = append(words, "label.group."+group+"=yes")
@@ -369,12 +369,12 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		words = append(words, "sudo="+strconv.FormatBool(becomes))
 	}
 
-	own := sshconfig.Flags{ProxyJump: route.jump}
-	if identity = cmp.Or(identity, defaults.identity); identity != "" {
+	own := sshconfig.Flags{ProxyJump: route.jumpHosts}
+	if identity = cmp.Or(identity, defaults.privateKeyFile); identity != "" {
 		own.IdentityFiles = []string{identity}
 	}
 
-	list.add("the host "+host, words, own)
+	list.addHostLine("the host "+host, words, own)
 	return nil
 }
 
@@ -405,11 +405,11 @@ func groupsOfHosts(groups map[string]inventoryGroup) map[string][]string {
 	return memberships
 }
 
-// variablesOf merges a host's variables as Ansible does. The host wins over its groups, and a child over its parent. Between
+// mergeHostVariables merges a host's variables as Ansible does. The host wins over its groups, and a child over its parent. Between
 // other groups, ansible_group_priority and then the name decide.
-func variablesOf(host string, memberOf []string, groups map[string]inventoryGroup, depths map[string]int) inventoryVariables {
+func mergeHostVariables(host string, memberOf []string, groups map[string]inventoryGroup, depths map[string]int) inventoryVariables {
 	priority := func(group string) int {
-		text, _ := groups[group].Shared.firstValue("ansible_group_priority")
+		text, _ := groups[group].GroupVars.firstValue("ansible_group_priority")
 		number, _ := strconv.Atoi(cmp.Or(text, "1"))
 		return number
 	}
@@ -423,10 +423,10 @@ func variablesOf(host string, memberOf []string, groups map[string]inventoryGrou
 
 	merged := inventoryVariables{}
 	for _, group := range append([]string{"all"}, ordered...) {
-		maps.Copy(merged, groups[group].Shared)
+		maps.Copy(merged, groups[group].GroupVars)
 	}
 
-	maps.Copy(merged, groups["_meta"].Variables[host])
+	maps.Copy(merged, groups["_meta"].HostVars[host])
 	return merged
 }
 

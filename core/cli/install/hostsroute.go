@@ -40,7 +40,7 @@ func parseSSHArguments(words []string) sshArguments {
 
 		for at, letter := range letters {
 			if !strings.ContainsRune(valuedSSHFlags, letter) {
-				args.set("-"+string(letter), "")
+				args.setIfUnset("-"+string(letter), "")
 				continue
 			}
 			value := letters[at+1:]
@@ -48,7 +48,7 @@ func parseSSHArguments(words []string) sshArguments {
 				i++
 				value = words[i]
 			}
-			args.set("-"+string(letter), value)
+			args.setIfUnset("-"+string(letter), value)
 			break
 		}
 	}
@@ -56,7 +56,7 @@ func parseSSHArguments(words []string) sshArguments {
 	return args
 }
 
-func (a sshArguments) set(flag, value string) {
+func (a sshArguments) setIfUnset(flag, value string) {
 	key := cmp.Or(sshKeywords[flag], flag)
 	value = strings.TrimSpace(value)
 	if end := strings.IndexAny(value, " \t="); flag == "-o" && end > 0 {
@@ -74,8 +74,8 @@ func (a sshArguments) popOption(key string) string {
 	return a.options[key]
 }
 
-// checkRemainingOptions returns an error if one of the options that take has not consumed could change which host ssh reaches.
-func (a sshArguments) checkRemainingOptions(hasOwnConfig bool) error {
+// rejectRoutingOptions returns an error if one of the options that popOption has not consumed could change which host ssh reaches.
+func (a sshArguments) rejectRoutingOptions(hasOwnConfig bool) error {
 	if hasOwnConfig { // it replaces the file that the inventory names
 		a.popOption("-F")
 	}
@@ -89,14 +89,14 @@ func (a sshArguments) checkRemainingOptions(hasOwnConfig bool) error {
 
 // inventoryRoute is what fleet takes from a host's ssh arguments.
 type inventoryRoute struct {
-	jump, user, port string
-	hasOtherArgs     bool // there are further arguments, which do not change the route
+	jumpHosts, user, port string
+	hasOtherArgs          bool // there are further arguments, which do not change the route
 }
 
 var jumpHostsPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(,?[\w\[][\w.@:/\[\]-]*)*$`) })
 
-// routeOf reads ssh arguments. Its errors do not quote them, because a ProxyCommand can contain a password.
-func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
+// parseSSHRoute reads ssh arguments. Its errors do not quote them, because a ProxyCommand can contain a password.
+func parseSSHRoute(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 	words, complete := command.SplitWords(line)
 	args := parseSSHArguments(words)
 	if !complete || len(args.operands) > 0 {
@@ -105,16 +105,16 @@ func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 
 	route.user = args.popOption("user")
 	route.port = args.popOption("port")
-	route.jump = args.popOption("proxyjump")
-	if route.jump == "" {
-		route.jump, route.hasOtherArgs, err = jumpOfProxyCommand(args.popOption("proxycommand"), hasOwnConfig)
+	route.jumpHosts = args.popOption("proxyjump")
+	if route.jumpHosts == "" {
+		route.jumpHosts, route.hasOtherArgs, err = jumpOfProxyCommand(args.popOption("proxycommand"), hasOwnConfig)
 	}
-	if err == nil && !jumpHostsPattern().MatchString(route.jump) {
+	if err == nil && !jumpHostsPattern().MatchString(route.jumpHosts) {
 		err = errors.New("its jump host is not of the form [USER@]HOST[:PORT]")
 	}
 
 	route.hasOtherArgs = route.hasOtherArgs || len(args.options) > 0
-	return route, cmp.Or(err, args.checkRemainingOptions(hasOwnConfig))
+	return route, cmp.Or(err, args.rejectRoutingOptions(hasOwnConfig))
 }
 
 var netcatPattern = sync.OnceValue(func() *regexp.Regexp {
@@ -147,11 +147,11 @@ func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers 
 		host = host[at+1:]
 	}
 
-	jump = destinationOf(user, host, args.popOption("port"))
+	jump = formatSSHDestination(user, host, args.popOption("port"))
 	if earlier := args.popOption("proxyjump"); earlier != "" && earlier != "none" {
 		jump = earlier + "," + jump
 	}
 
 	args.popOption("-q")
-	return jump, len(args.options) > 0, args.checkRemainingOptions(hasOwnConfig)
+	return jump, len(args.options) > 0, args.rejectRoutingOptions(hasOwnConfig)
 }

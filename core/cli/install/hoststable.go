@@ -20,8 +20,8 @@ import (
 
 // This file reads hosts from a CSV file with a header, as spreadsheets save it.
 
-// tableColumn returns what a heading means: host, address, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
-func tableColumn(heading string) string {
+// hostColumnForHeading returns what a heading means: host, address, user, port, name, fingerprint, sudo, label.KEY, or "" for another column.
+func hostColumnForHeading(heading string) string {
 	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
 	switch lower := strings.ToLower(heading); {
 	case slices.Contains([]string{"host", "hostname"}, lower):
@@ -41,9 +41,9 @@ func tableColumn(heading string) string {
 	return ""
 }
 
-// openTable returns a reader that has read the header, and the header. It skips titles. It chooses the separator, which depends on the
+// openHostsCSV returns a reader that has read the header, and the header. It skips titles. It chooses the separator, which depends on the
 // language of the spreadsheet. The header is nil if no separator gives a column for the host.
-func openTable(text []byte) (*csv.Reader, []string) {
+func openHostsCSV(text []byte) (*csv.Reader, []string) {
 	for _, separator := range []rune{',', ';', '\t'} {
 		r := csv.NewReader(bytes.NewReader(text))
 		r.Comma = separator
@@ -62,7 +62,7 @@ func openTable(text []byte) (*csv.Reader, []string) {
 			}
 
 			// Below a title, one cell is not enough: a list in fleet's own format can have a host named "host".
-			hasHost := slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" || tableColumn(h) == "address" })
+			hasHost := slices.ContainsFunc(header, func(h string) bool { return hostColumnForHeading(h) == "host" || hostColumnForHeading(h) == "address" })
 			if hasHost && (row == 0 || len(header) > 1) {
 				return r, header
 			}
@@ -72,8 +72,8 @@ func openTable(text []byte) (*csv.Reader, []string) {
 	return nil, nil
 }
 
-// warnOfOddLabel warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
-func warnOfOddLabel(column string, notef func(string, ...any)) {
+// warnOfLabelColumnTypo warns of a heading such as label.fleet.frieze or LABEL.ROLE. Headings ignore case, but the keys of labels do not.
+func warnOfLabelColumnTypo(column string, notef func(string, ...any)) {
 	key, isLabel := strings.CutPrefix(column, "label.")
 	if !isLabel {
 		return
@@ -85,20 +85,20 @@ func warnOfOddLabel(column string, notef func(string, ...any)) {
 	}
 }
 
-// isTable reports whether a hosts file is a CSV table. A file in fleet's own format whose first host is named "host"
+// isHostsCSV reports whether a hosts file is a CSV table. A file in fleet's own format whose first host is named "host"
 // does not count.
-func isTable(file string, text []byte) bool {
-	_, header := openTable(text)
+func isHostsCSV(file string, text []byte) bool {
+	_, header := openHostsCSV(text)
 	hasOption := slices.ContainsFunc(header, func(h string) bool { return strings.Contains(h, "=") })
 	return (len(header) > 1 && !hasOption) || (header != nil && strings.HasSuffix(strings.ToLower(file), ".csv"))
 }
 
-func parseTable(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
-	r, header := openTable(text)
+func parseHostsCSV(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
+	r, header := openHostsCSV(text)
 	columns := make([]string, len(header))
 	for i, heading := range header {
-		columns[i] = tableColumn(heading)
-		warnOfOddLabel(columns[i], c.Notef)
+		columns[i] = hostColumnForHeading(heading)
+		warnOfLabelColumnTypo(columns[i], c.Notef)
 		switch {
 		case columns[i] == "" && strings.TrimSpace(heading) != "":
 			c.Notef("ignoring column %q; to use it as a label, name it label.KEY", heading)
@@ -108,7 +108,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 	}
 
 	list := newHostList(base)
-	for !list.isFull() {
+	for !list.exceedsLimits() {
 		cells, err := r.Read()
 		if errors.Is(err, io.EOF) {
 			break
@@ -123,37 +123,37 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 			continue // two exports were joined
 		}
 
-		switch words, err := list.rowAsFields(columns, cells); {
-		case isHeader(cells):
-			list.addMistake(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
+		switch words, err := list.rowAsHostLine(columns, cells); {
+		case looksLikeHeader(cells):
+			list.addParseError(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
 		case err != nil:
-			list.addMistake(where, err)
+			list.addParseError(where, err)
 		case words != nil:
-			list.add(where, words, sshconfig.Flags{})
+			list.addHostLine(where, words, sshconfig.Flags{})
 		}
 	}
 
 	list.warnOfUnusableNames(c)
-	return list.result()
+	return list.hostsOrError()
 }
 
 // sameHeader reports whether a row has the headings of these columns.
 func sameHeader(columns, cells []string) bool {
-	return slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == tableColumn(cell) })
+	return slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == hostColumnForHeading(cell) })
 }
 
-// isHeader reports whether a row has the heading for the host, and another heading.
-func isHeader(cells []string) bool {
+// looksLikeHeader reports whether a row has the heading for the host, and another heading.
+func looksLikeHeader(cells []string) bool {
 	headings := map[string]bool{}
 	for _, cell := range cells {
-		headings[tableColumn(cell)] = true
+		headings[hostColumnForHeading(cell)] = true
 	}
 	delete(headings, "")
 	return (headings["host"] || headings["address"]) && len(headings) > 1
 }
 
-// rowAsFields returns a row as the words of a line in fleet's own format, or nil for an empty row.
-func (l *hostList) rowAsFields(columns, cells []string) ([]string, error) {
+// rowAsHostLine returns a row as the words of a line in fleet's own format, or nil for an empty row.
+func (l *hostList) rowAsHostLine(columns, cells []string) ([]string, error) {
 	value := map[string]string{}
 	var options []string
 	for i, cell := range cells {
@@ -177,14 +177,14 @@ func (l *hostList) rowAsFields(columns, cells []string) ([]string, error) {
 
 	hasName := slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "name=") })
 	if value["address"] != "" && value["host"] != "" && !hasName { // as in an inventory
-		options = append(options, l.nameOption(value["host"], value["address"])...)
+		options = append(options, l.nameOptionIfValid(value["host"], value["address"])...)
 	}
 
-	return append([]string{destinationOf(value["user"], cmp.Or(value["address"], value["host"]), value["port"])}, options...), nil
+	return append([]string{formatSSHDestination(value["user"], cmp.Or(value["address"], value["host"]), value["port"])}, options...), nil
 }
 
-// destinationOf returns an SSH destination. The user and the port can be empty.
-func destinationOf(user, host, port string) string {
+// formatSSHDestination returns an SSH destination. The user and the port can be empty.
+func formatSSHDestination(user, host, port string) string {
 	switch {
 	case port != "" && hostRange().MatchString(host):
 		host += ":" + port

@@ -11,24 +11,24 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// identityOptions holds the flags that name and label a machine that is admitted.
-type identityOptions struct {
+// nameAndLabelOptions holds the flags that name and label a machine that is admitted.
+type nameAndLabelOptions struct {
 	name   string
 	labels []string
 }
 
-func (o *identityOptions) flags() command.Flags {
+func (o *nameAndLabelOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: HOST if it has no dots, otherwise the machine's host name)"),
 		o.labelFlag(),
 	}
 }
 
-func (o *identityOptions) labelFlag() command.Flag {
+func (o *nameAndLabelOptions) labelFlag() command.Flag {
 	return command.Strings(&o.labels, "label", "label `K=V`; may be given more than once")
 }
 
-func (o *identityOptions) parseLabels(c *command.Call) (map[string]string, error) {
+func (o *nameAndLabelOptions) parseLabels(c *command.Call) (map[string]string, error) {
 	out := map[string]string{}
 	for _, a := range o.labels {
 		k, v, ok := strings.Cut(a, "=")
@@ -42,15 +42,15 @@ func (o *identityOptions) parseLabels(c *command.Call) (map[string]string, error
 		out[k] = v
 	}
 
-	if err := checkNaming("", out); err != nil {
+	if err := checkNameAndLabels("", out); err != nil {
 		return nil, fault.Usagef("%w", err)
 	}
 
 	return out, nil
 }
 
-// checkNaming applies the plane's rules to a name, which can be empty, and to labels.
-func checkNaming(name string, labels map[string]string) error {
+// checkNameAndLabels applies the plane's rules to a name, which can be empty, and to labels.
+func checkNameAndLabels(name string, labels map[string]string) error {
 	if name != "" {
 		if err := naming.CheckName(name); err != nil {
 			return err

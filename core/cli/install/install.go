@@ -23,27 +23,27 @@ import (
 )
 
 type installOptions struct {
-	host           string
-	destination    installenv.Destination
-	identity       identityOptions
-	proxy          proxyflag.Options
-	scope          string
-	serviceManager string
-	signersFile    string
-	signKey        string
-	listen         string
-	relays         string
-	replace        bool
-	sudo           bool
-	yes            bool
-	quiet          bool
-	catchUp        releasecmd.CatchUp
+	host                string
+	destination         installenv.DestinationOptions
+	nameAndLabels       nameAndLabelOptions
+	proxy               proxyflag.Options
+	serviceScope        string
+	serviceManager      string
+	signersFile         string
+	artifactSignKeyFile string
+	agentListenAddr     string
+	relaysOnOrOff       string
+	replace             bool
+	sudo                bool
+	yes                 bool
+	quiet               bool
+	catchUp             releasecmd.CatchUp
 
-	// onDocument, unless it is nil, gets the JSON document of a single install in place of standard output.
-	onDocument func(*wire.Install)
+	// onInstallResult, unless it is nil, gets the JSON document of a single install in place of standard output.
+	onInstallResult func(*wire.Install)
 
-	hostsFile string
-	pace      fanout.Pace
+	hostsFile  string
+	fanoutPace fanout.Pace
 }
 
 func installCommand(b installenv.Build) *command.Command {
@@ -85,16 +85,16 @@ you pass --yes, --json or --hosts.
 
 fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 		MaxArgs: -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
+		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.nameAndLabels.flags(),
 			command.Flags{
-				installenv.ScopeFlag(&opts.scope),
+				installenv.ScopeFlag(&opts.serviceScope),
 				installenv.SudoFlag(&opts.sudo),
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
-				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
-				command.String(&opts.listen, "listen", "",
+				command.String(&opts.artifactSignKeyFile, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
+				command.String(&opts.agentListenAddr, "listen", "",
 					"also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
-				command.String(&opts.relays, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
+				command.String(&opts.relaysOnOrOff, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
 				command.Bool(&opts.replace, "replace",
 					"move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
 				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
@@ -113,16 +113,16 @@ func (opts *installOptions) hostsFlags() command.Flags {
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.NumberOrPercent(&opts.pace.ParallelFlag, "parallel", fanout.DefaultParallel,
+		command.NumberOrPercent(&opts.fanoutPace.ParallelFlag, "parallel", fanout.DefaultParallel,
 			"with several hosts, install on `N` hosts at a time, or on N% of them"),
-		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
-		command.Bool(&opts.pace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
+		command.Int(&opts.fanoutPace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
+		command.Bool(&opts.fanoutPace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
 	}
 }
 
 func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	opts.host = strings.TrimSpace(c.Arg(0))
-	e.SignKey = opts.signKey
+	e.ArtifactSignKeyFile = opts.artifactSignKeyFile
 	request, err := opts.installerOptions(c.Call)
 	if err != nil {
 		return err
@@ -138,8 +138,8 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
-	if c.ListsSingleMachine() && opts.onDocument == nil {
-		return opts.installOneAsList(ctx, e, request)
+	if c.ListsSingleMachine() && opts.onInstallResult == nil {
+		return opts.installOneWithListOutput(ctx, e, request)
 	}
 
 	return opts.installOne(ctx, e, c, request)
@@ -150,27 +150,27 @@ func (opts *installOptions) installerOptions(c *command.Call) (install.Options, 
 	o := install.Options{
 		Host:         opts.host,
 		SSH:          opts.destination.SSH.WithAbsolutePaths(),
-		Name:         opts.identity.name,
-		Scope:        opts.scope,
+		Name:         opts.nameAndLabels.name,
+		Scope:        opts.serviceScope,
 		Manager:      opts.serviceManager,
-		Listen:       opts.listen,
+		Listen:       opts.agentListenAddr,
 		ReplacePlane: opts.replace,
 		Sudo:         opts.sudo,
-		Relays:       opts.relays,
+		Relays:       opts.relaysOnOrOff,
 	}
 
 	var err error
-	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+	if o.Confirm, err = opts.destination.HostKeyConfirmation(c); err != nil {
 		return o, err
 	}
-	if opts.hostsFile == "-" && opts.proxy.ReadsInput() {
+	if opts.hostsFile == "-" && opts.proxy.ReadsStdin() {
 		return o, fault.Usagef("--hosts - and --proxy-file - cannot both read standard input")
 	}
 
-	if o.Proxy, err = opts.proxy.Read(c, false); err != nil {
+	if o.Proxy, err = opts.proxy.ParseChoice(c, false); err != nil {
 		return o, err
 	}
-	if o.Labels, err = opts.identity.parseLabels(c); err != nil {
+	if o.Labels, err = opts.nameAndLabels.parseLabels(c); err != nil {
 		return o, err
 	}
 	if opts.signersFile != "" {
@@ -181,53 +181,53 @@ func (opts *installOptions) installerOptions(c *command.Call) (install.Options, 
 }
 
 func (opts *installOptions) check(c *command.Call) error {
-	if err := installenv.CheckScope(opts.scope); err != nil {
+	if err := installenv.CheckScope(opts.serviceScope); err != nil {
 		return err
 	}
 
-	name := opts.identity.name
+	name := opts.nameAndLabels.name
 	if name != "" && wire.CheckName(name) != nil {
 		return fault.Usagef("--name %q: %s", name, wire.ErrName)
 	}
 
-	if err := checkNaming(name, nil); err != nil {
+	if err := checkNameAndLabels(name, nil); err != nil {
 		return fault.Usagef("--name: %w", err)
 	}
-	if opts.relays != "" && opts.relays != "on" && opts.relays != "off" {
+	if opts.relaysOnOrOff != "" && opts.relaysOnOrOff != "on" && opts.relaysOnOrOff != "off" {
 		return fault.Usagef("--meetings must be on or off")
 	}
 
-	if opts.listen != "" && opts.listen != "off" {
-		if _, err := agentpath.ParseLoopback(opts.listen); err != nil {
+	if opts.agentListenAddr != "" && opts.agentListenAddr != "off" {
+		if _, err := agentpath.ParseLoopback(opts.agentListenAddr); err != nil {
 			return fault.Usagef("--listen: %s", err)
 		}
 	}
 
 	switch {
-	case opts.quiet && opts.pace.DryRun:
+	case opts.quiet && opts.fanoutPace.DryRun:
 		return fault.Usagef("cannot use --quiet with --dry-run")
 	case opts.hostsFile == "" && opts.host == "":
 		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.UsageLine)
 	case opts.serviceManager != "" && wire.CheckName(opts.serviceManager) != nil:
 		return fault.Usagef("--service-manager %q: %s", opts.serviceManager, wire.ErrName)
-	case opts.hostsFile != "" && (opts.host != "" || name != "" || len(opts.destination.Fingerprints) > 0):
+	case opts.hostsFile != "" && (opts.host != "" || name != "" || len(opts.destination.HostKeyFingerprints) > 0):
 		return fault.Usagef("HOST, --name and --fingerprint cannot be used with --hosts; put them in the hosts file")
 	case opts.hostsFile != "":
-		return opts.destination.Check(c)
-	case len(c.Args) > 1 && (name != "" || len(opts.destination.Fingerprints) > 0):
+		return opts.destination.CheckHostsAndPort(c)
+	case len(c.Args) > 1 && (name != "" || len(opts.destination.HostKeyFingerprints) > 0):
 		return fault.Usagef("--name and --fingerprint need a single HOST").WithHint("to set them for each host, use a hosts file: fleet help hosts")
 	case len(c.Args) > 1:
-		return opts.destination.Check(c, c.Args...)
+		return opts.destination.CheckHostsAndPort(c, c.Args...)
 	}
 
-	if err := opts.destination.Check(c, opts.host); err != nil {
+	if err := opts.destination.CheckHostsAndPort(c, opts.host); err != nil {
 		return err
 	}
 
 	switch flag := c.FirstGivenFlag(opts.paceFlags()); {
 	case flag == "":
 		return nil
-	case opts.pace.DryRun:
+	case opts.fanoutPace.DryRun:
 		return fault.Usagef("--dry-run needs --hosts").WithHint("to check a single host: fleet test %s", command.Quote(opts.host))
 	default:
 		return fault.Usagef("%s needs --hosts", flag)
@@ -239,7 +239,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	plane, client, err := e.Call.Factory.ConnectPlane()
 	loggedIn := err == nil
 	if !loggedIn {
-		plane, client, err = anonymousClient(c, err)
+		plane, client, err = fallBackToAnonymous(c, err)
 	}
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	// Look up IDs only, never names. Otherwise a machine could name itself after a new host, and receive the
 	// install that is meant for that host.
 	if wire.IsMachineID(o.Host) {
-		h, err := opts.destination.Find(ctx, c, o.Host)
+		h, err := opts.destination.ResolveHostArg(ctx, c, o.Host)
 		if err != nil {
 			return err
 		}
@@ -260,13 +260,13 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		o.Scope = cmp.Or(o.Scope, h.ServiceScope)
 		o.Sudo = o.Sudo || h.Sudo
 	}
-	moves, err := opts.planSudo(ctx, e, plane, []install.Options{o})
+	moves, err := opts.prepareSudoInstall(ctx, e, plane, []install.Options{o})
 	if err != nil {
 		return err
 	}
-	o.Name = cmp.Or(o.Name, moves[routeName(o)].MachineName)
+	o.Name = cmp.Or(o.Name, moves[hostAndJumpName(o)].MachineName)
 	if loggedIn && o.Name == "" {
-		if o.Name, err = opts.findFormerName(ctx, e, plane, client, o); err != nil {
+		if o.Name, err = opts.confirmFormerName(ctx, e, plane, client, o); err != nil {
 			return err
 		}
 	}
@@ -280,54 +280,54 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		progress.Silence()
 	}
 	if !loggedIn {
-		installer.Plane = &codeAdmitter{client: client, call: c.Call, clearProgress: progress.Done}
+		installer.Plane = &approvalCodeAdmitter{client: client, call: c.Call, clearProgress: progress.Erase}
 	}
 	if c.Interactive() && !c.WantsJSON() {
-		installer.AskHostKey = progress.AskHostKey(c.Call)
+		installer.AskHostKey = progress.HostKeyPrompt(c.Call)
 	}
 	if installer.AskHostKey != nil && !opts.yes {
 		installer.ExplainSudo = func(line string) {
-			progress.Done()
+			progress.Erase()
 			c.Notef("%s", line)
 		}
 	}
-	installer.Confirm = newConfirmFunc(c.Call, opts.yes, progress.Done)
-	namesakes := newReplacer(c, plane, client, installer.Confirm, &opts.catchUp)
+	installer.Confirm = newConfirmFunc(c.Call, opts.yes, progress.Erase)
+	namesakes := newMachineReplacer(c, plane, client, installer.Confirm, &opts.catchUp)
 	namesakes.movesToRoot = moves
 
 	doc, err := installer.Install(ctx, o)
-	progress.Done()
-	if opts.onDocument != nil {
-		opts.onDocument(doc)
+	progress.Erase()
+	if opts.onInstallResult != nil {
+		opts.onInstallResult(doc)
 	} else if c.WantsJSON() { // the document shows the steps of a failed install too
 		if err := c.PrintJSON(phrase.WithMachineRef("", o.Name, doc)); err != nil {
 			return err
 		}
 	}
 	if err != nil {
-		return suggestAdmit(err, doc, o.Name)
+		return withAdmitHint(err, doc, o.Name)
 	}
 
 	if !c.WantsJSON() && !opts.quiet {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
-	defer func() { err = cmp.Or(err, checkLogout(c.Call, doc)) }()
+	defer func() { err = cmp.Or(err, checkSurvivesLogout(c.Call, doc)) }()
 
-	if err := queueConfirmedName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
+	if err := queueConfirmedName(plane, doc.Machine, o, opts.catchUp.SendEachToUnconfirmed); err != nil {
 		return err
 	}
 	if !loggedIn {
 		return nil // fleet approve reports duplicate names
 	}
 	if shouldSendReleases(o) {
-		opts.catchUp.Add(doc.Machine.ID)
+		opts.catchUp.AddMachine(doc.Machine.ID)
 	}
 
 	return namesakes.resolveNameClashes(ctx, *doc.Machine, o, c.Notef)
 }
 
-// suggestAdmit points to fleet admit if an install found no SSH server. The name can be empty.
-func suggestAdmit(err error, doc *wire.Install, name string) error {
+// withAdmitHint points to fleet admit if an install found no SSH server. The name can be empty.
+func withAdmitHint(err error, doc *wire.Install, name string) error {
 	failedToConnect := len(doc.Steps) == 1 && fault.CodeOf(err) == "unreachable"
 	if !failedToConnect {
 		return err
@@ -335,9 +335,9 @@ func suggestAdmit(err error, doc *wire.Install, name string) error {
 	return steps.AddHint(err, "if the machine is behind NAT or has no SSH server: "+command.Quote("fleet", "admit", cmp.Or(name, "NAME")))
 }
 
-// checkLogout reports that the agent will stop when its account logs out, with the command that fixes it. This is an
+// checkSurvivesLogout reports that the agent will stop when its account logs out, with the command that fixes it. This is an
 // error in strict mode, and otherwise a warning.
-func checkLogout(c *command.Call, doc *wire.Install) error {
+func checkSurvivesLogout(c *command.Call, doc *wire.Install) error {
 	b := doc.StopsAtLogout
 	if c.Strict && b == nil {
 		b = logoutBlocker(doc.Machine)

@@ -28,19 +28,19 @@ func (opts *installOptions) fanoutSpec() fanout.CommandSpec {
 	return fanout.CommandSpec{DryRunVerb: "install", HandlesDryRun: true, QueuesTeamChanges: true, Quiet: opts.quiet}
 }
 
-// hostsRun holds the state of one `fleet install --hosts` run.
+// multiHostInstall holds the state of one `fleet install --hosts` run.
 //
 // A machine gets its name and labels from the hosts file only after the install has verified its identity
 // (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
-type hostsRun struct {
-	replacer
+type multiHostInstall struct {
+	machineReplacer
 	env         *installenv.Env
 	linksByHost map[string][]localstate.Link
 }
 
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
 func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, base install.Options) error {
-	pace := opts.pace
+	pace := opts.fanoutPace
 	base.Confirm.CommandWithFingerprint = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
 	if err != nil {
@@ -52,7 +52,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	}
 	warnIfOutsideTeam(ctx, e.Call.Call, p, client)
 
-	moves, err := opts.planSudo(ctx, e, p, hosts)
+	moves, err := opts.prepareSudoInstall(ctx, e, p, hosts)
 	if err != nil {
 		return err
 	}
@@ -66,23 +66,23 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	var list []lookup.Machine
 	for _, one := range hosts {
 		one.CallerRenames = true
-		one.Name = cmp.Or(one.Name, moves[routeName(one)].MachineName)
+		one.Name = cmp.Or(one.Name, moves[hostAndJumpName(one)].MachineName)
 		label := one.Host
 		if uses[label] > 1 {
-			label = routeName(one)
+			label = hostAndJumpName(one)
 		}
 		todo[label] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: label})
 	}
 
-	r := hostsRun{newReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
+	r := multiHostInstall{newMachineReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
 	r.movesToRoot = moves
-	for _, l := range r.links {
+	for _, l := range r.linksBeforeInstall {
 		r.linksByHost[l.Host] = append(r.linksByHost[l.Host], l)
 	}
 
 	if pace.DryRun {
-		notePlugins(e)
+		printIncludedPlugins(e)
 	}
 
 	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
@@ -93,11 +93,11 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	})
 }
 
-// installOneAsList is installOne with the output and the exit codes of installMany.
-func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
+// installOneWithListOutput is installOne with the output and the exit codes of installMany.
+func (opts *installOptions) installOneWithListOutput(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
-		opts.onDocument = func(doc *wire.Install) {
+	return opts.fanoutSpec().RunEachHost(ctx, e.Call.Call, opts.fanoutPace, host, func(ctx context.Context, at *fanout.MachineCall) (what fanout.Outcome, err error) {
+		opts.onInstallResult = func(doc *wire.Install) {
 			what.JSONDocument = doc
 			if doc != nil && doc.Machine != nil {
 				what.DiscoveredMachine = &lookup.Machine{ID: doc.Machine.ID, Name: doc.Machine.Name}
@@ -108,7 +108,7 @@ func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.
 	})
 }
 
-func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
+func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o install.Options) (_ fanout.Outcome, err error) {
 	in, err := r.env.Installer(r.plane, r.client)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -117,16 +117,16 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	doc, err := in.Install(ctx, o)
 	what := fanout.Outcome{JSONDocument: doc}
 	if err != nil {
-		return what, suggestAdmit(err, doc, o.Name)
+		return what, withAdmitHint(err, doc, o.Name)
 	}
-	defer func() { err = cmp.Or(err, checkLogout(at.Call.Call, doc)) }()
+	defer func() { err = cmp.Or(err, checkSurvivesLogout(at.Call.Call, doc)) }()
 
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.ReplacePlane = o.ReplacePlane && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.DiscoveredMachine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
-	noteStaleGroups(at, *m, o)
+	warnOfStaleGroupLabels(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Description += "; " + note
 	}
@@ -134,28 +134,28 @@ func (r hostsRun) install(ctx context.Context, at *fanout.MachineCall, o install
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.ExitStatus, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
-	if err := queueConfirmedName(r.plane, m, o, r.catchUp.WithEach); err != nil {
+	if err := queueConfirmedName(r.plane, m, o, r.catchUp.SendEachToUnconfirmed); err != nil {
 		return what, err
 	}
 	if shouldSendReleases(o) {
-		r.catchUp.Add(m.ID)
+		r.catchUp.AddMachine(m.ID)
 	}
 
 	return what, r.resolveNameClashes(ctx, *m, o, at.Notef)
 }
 
 // applyNameAndLabels gives m the name and labels from the hosts file. It returns the changes that it has made.
-func (r hostsRun) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := diffNameAndLabels(*m, o)
 	if name != nil {
-		if _, err := planeops.RenameDevice(ctx, c, r.plane, r.client, *m, o.Name); err != nil {
+		if _, err := planeops.RenameAndRelabel(ctx, c, r.plane, r.client, *m, o.Name); err != nil {
 			return nil, err
 		}
 		m.Name = o.Name
 	}
 
 	if labels != nil {
-		now, err := r.client.Label(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
+		now, err := r.client.UpdateLabels(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
 		if err != nil {
 			return name, err
 		}
@@ -167,8 +167,8 @@ func (r hostsRun) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wi
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
-func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
-	if old, moves := r.movesToRoot[routeName(o)]; moves {
+func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o install.Options) (fanout.Outcome, error) {
+	if old, moves := r.movesToRoot[hostAndJumpName(o)]; moves {
 		return fanout.Outcome{Description: "would move " + old.MachineName + " from the account " + old.Account + " to root"}, nil
 	}
 
@@ -195,8 +195,8 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install
 			r.warnOfNamesakes(ctx, at, o.Name)
 		}
 
-		noteStaleGroups(at, m, o)
-		changes = append(changes, r.agentChanges(at, m.Agent)...)
+		warnOfStaleGroupLabels(at, m, o)
+		changes = append(changes, r.plannedAgentChanges(at, m.Agent)...)
 		return fanout.Outcome{
 			Changes:     changes,
 			Description: "already installed as " + m.Name + "; would repeat the install" + describeChanges(" and change ", changes) + describeKeptLabels(m, o),
@@ -208,14 +208,14 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.MachineCall, o install
 	return fanout.Outcome{Changes: changes, Description: "would install" + describeChanges(" with ", changes)}, nil
 }
 
-// agentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
-func (r hostsRun) agentChanges(at *fanout.MachineCall, agent wire.MachineAgent) []wire.FieldChange {
+// plannedAgentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
+func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire.MachineAgent) []wire.FieldChange {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return nil // the machine has never checked in
 	}
 
 	var offered addplugins.Recipe
-	artifacts, err := r.env.Artifacts()
+	artifacts, err := r.env.ArtifactComposer()
 	if err == nil {
 		offered, err = artifacts.RecipeWithAll(agent.OS, agent.Arch)
 	}
@@ -233,9 +233,9 @@ func (r hostsRun) agentChanges(at *fanout.MachineCall, agent wire.MachineAgent) 
 	return has.Changes(offered.Contents)
 }
 
-// notePlugins names the plugins that new machines would get. A dry run does not know their platforms.
-func notePlugins(e *installenv.Env) {
-	list, _ := e.Catalog.List() // the install reports a damaged lock file
+// printIncludedPlugins names the plugins that new machines would get. A dry run does not know their platforms.
+func printIncludedPlugins(e *installenv.Env) {
+	list, _ := e.PluginCatalog.List() // the install reports a damaged lock file
 	for _, p := range list.Plugins {
 		if p.State == plugin.StateTaken && len(p.Platforms) > 0 {
 			e.Call.Notef("the agent includes the plugin %s-%s %s, built for %s", p.Kind, p.Name, p.Version, strings.Join(p.Platforms, ", "))
@@ -244,8 +244,8 @@ func notePlugins(e *installenv.Env) {
 }
 
 // warnOfNamesakes warns if other machines already have this name.
-func (r hostsRun) warnOfNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
-	for _, other := range planeops.Namesakes(ctx, r.client, r.links, "", name) {
+func (r multiHostInstall) warnOfNamesakes(ctx context.Context, at *fanout.MachineCall, name string) {
+	for _, other := range planeops.Namesakes(ctx, r.client, r.linksBeforeInstall, "", name) {
 		at.Notef("%s", other.String())
 	}
 }
@@ -284,9 +284,9 @@ func describeKeptLabels(m wire.Machine, o install.Options) string {
 	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
 }
 
-// noteStaleGroups reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
+// warnOfStaleGroupLabels reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
 // not remove them, so selectors would still match it.
-func noteStaleGroups(at *fanout.MachineCall, m wire.Machine, o install.Options) {
+func warnOfStaleGroupLabels(at *fanout.MachineCall, m wire.Machine, o install.Options) {
 	var groups, removals []string
 	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
 		if group, isGroup := strings.CutPrefix(key, "group."); isGroup && o.Labels[key] == "" {

@@ -14,22 +14,22 @@ import (
 // pluginLoss describes the plugins that the old machine had and its replacement is missing. It is the zero value if there
 // are none. The old machine's list comes from the plane, so it can cause a warning but no refusal.
 type pluginLoss struct {
-	plugins        string
-	serviceManager string // the old machine's service manager, if its plugin is among them
+	missingPlugins        string
+	missingServiceManager string // the old machine's service manager, if its plugin is among them
 }
 
 func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
 	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.HasPlugin(p.Name) })
-	loss.plugins = wire.FormatPlugins(missing)
+	loss.missingPlugins = wire.FormatPlugins(missing)
 	if (artifact.Contents{Plugins: missing}).HasPlugin("service-" + old.ServiceManager) {
-		loss.serviceManager = old.ServiceManager
+		loss.missingServiceManager = old.ServiceManager
 	}
 	return loss
 }
 
 // warn prints the loss and its fix, for the new machines with these names.
 func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
-	if l.plugins == "" {
+	if l.missingPlugins == "" {
 		return
 	}
 
@@ -38,10 +38,10 @@ func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
 		machine = command.Quote(names[0])
 	}
 
-	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.FoldedNamesWithCount(names), l.plugins)
+	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.FoldedNamesWithCount(names), l.missingPlugins)
 	notef("add them to this workstation with fleet plugin install, and once the machine has joined, run: fleet update %s --or-order", machine)
-	if l.serviceManager != "" {
-		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.serviceManager)
+	if l.missingServiceManager != "" {
+		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.missingServiceManager)
 	}
 }
 
@@ -64,7 +64,7 @@ func warnOfLostPlugins(e *installenv.Env, newMachines []newMachine) {
 
 // artifactContentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
 func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
-	artifacts, err := e.Artifacts()
+	artifacts, err := e.ArtifactComposer()
 	if err != nil || !slices.Contains(artifact.Architectures(agent.OS), agent.Arch) {
 		return artifact.Contents{}
 	}
@@ -72,8 +72,8 @@ func artifactContentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Co
 	return recipe.Contents
 }
 
-// noteOldPlugins is for approve, which cannot know the plugins of a machine that has not checked in.
-func (n newMachine) noteOldPlugins(notef func(string, ...any)) {
+// printReplacedPlugins is for approve, which cannot know the plugins of a machine that has not checked in.
+func (n newMachine) printReplacedPlugins(notef func(string, ...any)) {
 	if plugins := artifact.ContentsOf(n.replacedAgent).Plugins; len(plugins) > 0 {
 		notef("the old %s had the plugins %s; once the new one has joined, check that it has them too: fleet show %s",
 			n.name, wire.FormatPlugins(plugins), command.Quote(n.name))

@@ -52,12 +52,12 @@ func (n newMachine) describe() string {
 func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name string, labels map[string]string, replace bool) (newMachine, error) {
 	taken := planeops.Namesakes(ctx, plane.Client, nil, "", name)
 	if replace && len(taken) == 0 {
-		taken = findRenamedOld(ctx, plane, name)
+		taken = findHalfReplaced(ctx, plane, name)
 	}
 
 	switch {
 	case !replace && len(taken) == 0:
-		return newMachine{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), checkFreeInTeam(plane.Plane, name))
+		return newMachine{name: name, labels: labels}, cmp.Or(checkNameAndLabels(name, labels), checkNameFreeInTeam(plane.Plane, name))
 	case !replace && taken[0].Admission != nil && taken[0].Admission.Expired:
 		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission has expired; add --replace, which keeps its labels")
@@ -75,7 +75,7 @@ func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name strin
 		}
 		return newMachine{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).
 			WithHint("fleet ls lists the machines")
-	case taken[0].Admission != nil && len(findRenamedOld(ctx, plane, name)) > 0: // the labels are still with the machine before it
+	case taken[0].Admission != nil && len(findHalfReplaced(ctx, plane, name)) > 0: // the labels are still with the machine before it
 		return newMachine{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
 			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
@@ -91,11 +91,11 @@ func planNewMachine(ctx context.Context, plane keyring.TouchAdmitter, name strin
 
 	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isTimingLabel)
 	maps.Copy(inherited, labels)
-	return newMachine{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNaming(name, inherited)
+	return newMachine{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNameAndLabels(name, inherited)
 }
 
-// checkFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.
-func checkFreeInTeam(p *localstate.Plane, name string) error {
+// checkNameFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.
+func checkNameFreeInTeam(p *localstate.Plane, name string) error {
 	err := p.TeamEntries().CheckNameIsFree("", name)
 	if fault.CodeOf(err) != localstate.CodeNameTaken {
 		return err
@@ -105,12 +105,12 @@ func checkFreeInTeam(p *localstate.Plane, name string) error {
 	return taken.WithSteps(team.ReadmitStep(name)).AddSteps(steps...)
 }
 
-// findRenamedOld returns the machine that an interrupted replacement has renamed, and that still has its labels.
-func findRenamedOld(ctx context.Context, plane keyring.TouchAdmitter, name string) (found []planeops.Namesake) {
+// findHalfReplaced returns the machine that an interrupted replacement has renamed, and that still has its labels.
+func findHalfReplaced(ctx context.Context, plane keyring.TouchAdmitter, name string) (found []planeops.Namesake) {
 	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
 	for _, m := range list.Machines {
 		_, retired := m.Labels[naming.ReplacedByLabel]
-		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == replacedName(name, m.ID) {
+		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == nameForReplacedMachine(name, m.ID) {
 			found = append(found, planeops.Namesake{Machine: m})
 		}
 	}
@@ -132,7 +132,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	}
 
 	// A restored plane can lack the name that an earlier replacement has given the machine.
-	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, replacedName(name, old.ID)}, known.Name) {
+	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, nameForReplacedMachine(name, old.ID)}, known.Name) {
 		return nil, fault.New(fault.Refused, "renamed",
 			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague renamed it, pull the team's directory")
@@ -188,7 +188,7 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 		return admit()
 	}
 
-	aside := replacedName(n.name, n.replacedID)
+	aside := nameForReplacedMachine(n.name, n.replacedID)
 	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.replacedID, aside)
 	if err != nil && fault.Of(err).ExitStatus == fault.NotFound { // someone has deleted it since an interrupted approval
 		return admit()
@@ -199,9 +199,9 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 
 	id, err := admit()
 	if err == nil {
-		n.retireReplaced(ctx, plane)
+		n.stripReplacedLabels(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it and its history, run: fleet delete %s", n.name, aside, n.replacedID)
-		n.noteLimitedKeys(plane)
+		n.warnOfLostKeyGrants(plane)
 	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.replacedID, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.replacedID, n.name)
 	}
@@ -209,8 +209,8 @@ func (n newMachine) admitAndReplace(ctx context.Context, plane keyring.TouchAdmi
 	return id, err
 }
 
-// noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
-func (n newMachine) noteLimitedKeys(plane keyring.TouchAdmitter) {
+// warnOfLostKeyGrants names the keys that --on has limited to the old machine. Their rights do not move to the new one.
+func (n newMachine) warnOfLostKeyGrants(plane keyring.TouchAdmitter) {
 	audienceKey, err := plane.Plane.MachineKeys().AudienceKey(n.replacedID)
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
@@ -232,9 +232,9 @@ func (n newMachine) noteLimitedKeys(plane keyring.TouchAdmitter) {
 	}
 }
 
-// retireReplaced takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
+// stripReplacedLabels takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
-func (n newMachine) retireReplaced(ctx context.Context, plane keyring.TouchAdmitter) {
+func (n newMachine) stripReplacedLabels(ctx context.Context, plane keyring.TouchAdmitter) {
 	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedByLabel: n.name}, Remove: n.movedLabelKeys}
 	changes := []string{naming.ReplacedByLabel + "=" + n.name}
 	for _, key := range n.movedLabelKeys {
@@ -243,25 +243,25 @@ func (n newMachine) retireReplaced(ctx context.Context, plane keyring.TouchAdmit
 
 	err := plane.Plane.Changes().QueueLabels(n.replacedID, req) // releases follow the team's entry, so change that first
 	if err == nil {
-		_, err = plane.Label(ctx, n.replacedID, req)
+		_, err = plane.UpdateLabels(ctx, n.replacedID, req)
 	}
 	if err != nil {
 		plane.Call.Notef("cannot remove the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.replacedID, command.Quote(changes...))
 	}
 }
 
-// replacedName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
-func replacedName(name, id string) string {
+// nameForReplacedMachine returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
+func nameForReplacedMachine(name, id string) string {
 	aside := naming.ReplacedNamePrefix(id) + name
-	if checkNaming(aside, nil) != nil {
+	if checkNameAndLabels(aside, nil) != nil {
 		return "old-" + id
 	}
 	return aside
 }
 
-// sendListAndReleases queues orders that give new machines the team's current member list, and then their releases. A
+// queueMemberListAndReleases queues orders that give new machines the team's current member list, and then their releases. A
 // failure is only a warning.
-func sendListAndReleases(ctx context.Context, plane keyring.TouchAdmitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
+func queueMemberListAndReleases(ctx context.Context, plane keyring.TouchAdmitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
 	if len(machines) == 0 {
 		return
 	}
@@ -269,10 +269,10 @@ func sendListAndReleases(ctx context.Context, plane keyring.TouchAdmitter, catch
 	ids := make([]string, len(machines))
 	for i, m := range machines {
 		ids[i] = m.ID
-		catchUp.Add(m.ID)
+		catchUp.AddMachine(m.ID)
 	}
 
-	if err := teamcli.SyncApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
+	if err := teamcli.QueueSyncForApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s",
 			fault.Of(err).Msg, strings.Join(ids, " "))
 	}

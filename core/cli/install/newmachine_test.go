@@ -25,8 +25,8 @@ func TestReplacementInheritsOnlySignedLabels(t *testing.T) { // R48
 }
 
 func TestAdmissionFileIsPrivate(t *testing.T) { // R1
-	opts := &admitOptions{out: t.TempDir()}
-	if _, err := opts.writeFile(&join.Admission{Name: "web"}); err != nil {
+	opts := &admitOptions{admissionsDir: t.TempDir()}
+	if _, err := opts.writeAdmissionFile(&join.Admission{Name: "web"}); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(opts.admissionPath("web")); err != nil || info.Mode() != 0o600 {

@@ -39,35 +39,35 @@ func newConfirmFunc(c *command.Call, yes bool, beforePrompt func()) confirmFunc 
 	}
 }
 
-// replacer handles existing machines with the same name as a new machine. It runs after the install, so a
+// machineReplacer handles existing machines with the same name as a new machine. It runs after the install, so a
 // failed install never deletes the old machine.
-type replacer struct {
-	plane   *localstate.Plane
-	client  *planeclient.Client
-	links   []localstate.Link // read before the install, because the install overwrites the old link
-	confirm confirmFunc       // nil if fleet must not prompt
-	// movesToRoot holds the machines in personal accounts that --sudo --replace is moving to root, keyed by routeName.
+type machineReplacer struct {
+	plane              *localstate.Plane
+	client             *planeclient.Client
+	linksBeforeInstall []localstate.Link // read before the install, because the install overwrites the old link
+	confirm            confirmFunc       // nil if fleet must not prompt
+	// movesToRoot holds the machines in personal accounts that --sudo --replace is moving to root, keyed by hostAndJumpName.
 	movesToRoot map[string]localstate.Link
-	// beforeDelete records which release versions are good, while the old machine's results still exist as evidence.
-	beforeDelete func(context.Context)
-	catchUp      *releasecmd.CatchUp
+	// recordReleaseVerdicts records which release versions are good, while the old machine's results still exist as evidence.
+	recordReleaseVerdicts func(context.Context)
+	catchUp               *releasecmd.CatchUp
 }
 
-func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt confirmFunc, catchUp *releasecmd.CatchUp) replacer {
+func newMachineReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt confirmFunc, catchUp *releasecmd.CatchUp) machineReplacer {
 	var once sync.Once // the hosts of one command are installed concurrently
-	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVerdicts(ctx, c, "") }) }
-	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), confirm: prompt, beforeDelete: record, catchUp: catchUp}
+	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVersionVerdicts(ctx, c, "") }) }
+	return machineReplacer{plane: p, client: client, linksBeforeInstall: planeops.LinksOrNil(p), confirm: prompt, recordReleaseVerdicts: record, catchUp: catchUp}
 }
 
 // resolveNameClashes resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
 // of an existing machine, it deletes the old record with the user's consent. Other clashes only produce a
 // note.
-func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
-	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
+func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
+	for _, old := range planeops.Namesakes(ctx, r.client, r.linksBeforeInstall, m.ID, m.Name) {
 		replace := r.isReinstall(old, m, o)
 		if !replace && o.ReplacePlane && o.Host != "" {
 			notef("%s", old.Advice())
-			r.explainMove(m, old.Machine, o, notef)
+			r.printReplaceCommands(m, old.Machine, o, notef)
 			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.ID)
 			continue
 		}
@@ -91,8 +91,8 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 			continue
 		}
 
-		r.beforeDelete(ctx)
-		r.catchUp.NoteReinstall(m.ID, old.Machine)
+		r.recordReleaseVerdicts(ctx)
+		r.catchUp.RecordReinstall(m.ID, old.Machine)
 		if o.Host != "" {
 			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.Name)
 			if err := r.inheritLabels(ctx, m, old.Machine, o.Labels, notef); err != nil {
@@ -114,7 +114,7 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 		}
 
 		notef("deleted the old machine %s and its history", old.ID)
-		if l := r.movesToRoot[routeName(o)]; l.MachineID == old.ID {
+		if l := r.movesToRoot[hostAndJumpName(o)]; l.MachineID == old.ID {
 			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallCommand()[1:]...).Sentence())
 		}
 	}
@@ -124,14 +124,14 @@ func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o inst
 
 // isReinstall reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
-func (r replacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.Options) bool {
+func (r machineReplacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
 	takesIdleName := cmp.Or(o.Name, o.NameFromHost()) == m.Name && !install.IsAgentRunning(old.Machine)
 
 	l := old.Link
 	switch {
-	case r.movesToRoot[routeName(o)].MachineID == old.ID:
+	case r.movesToRoot[hostAndJumpName(o)].MachineID == old.ID:
 		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName
@@ -144,10 +144,10 @@ func (r replacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.O
 	return inTeam && takesIdleName
 }
 
-// explainMove prints the commands that do what --replace would have done. fleet cannot tell whether a machine that runs on
+// printReplaceCommands prints the commands that do what --replace would have done. fleet cannot tell whether a machine that runs on
 // another host is still needed.
-func (r replacer) explainMove(m, old wire.Machine, o install.Options, notef func(string, ...any)) {
-	labels, err := r.missingLabels(m, old, o.Labels, func(string, ...any) {})
+func (r machineReplacer) printReplaceCommands(m, old wire.Machine, o install.Options, notef func(string, ...any)) {
+	labels, err := r.labelsToInherit(m, old, o.Labels, func(string, ...any) {})
 	if err != nil { // the plane and this workstation disagree about the old machine's name
 		return
 	}
@@ -169,8 +169,8 @@ func (r replacer) explainMove(m, old wire.Machine, o install.Options, notef func
 	notef("  %s", command.Quote(rename...))
 }
 
-// missingLabels returns the old machine's labels, except those that m has with another value or that the command gives.
-func (r replacer) missingLabels(m, old wire.Machine, given map[string]string, notef func(string, ...any)) (map[string]string, error) {
+// labelsToInherit returns the old machine's labels, except those that m has with another value or that the command gives.
+func (r machineReplacer) labelsToInherit(m, old wire.Machine, given map[string]string, notef func(string, ...any)) (map[string]string, error) {
 	labels, err := inheritedLabels(r.plane, old, m.Name, notef)
 	maps.DeleteFunc(labels, func(key, value string) bool {
 		own, has := m.Labels[key]
@@ -180,16 +180,16 @@ func (r replacer) missingLabels(m, old wire.Machine, given map[string]string, no
 	return labels, err
 }
 
-// inheritLabels gives a reinstalled machine its missingLabels. It comes before the deletion, so that a repeated command still
+// inheritLabels gives a reinstalled machine its labelsToInherit. It comes before the deletion, so that a repeated command still
 // finds the labels.
-func (r replacer) inheritLabels(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
-	labels, err := r.missingLabels(m, old, given, notef)
+func (r machineReplacer) inheritLabels(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
+	labels, err := r.labelsToInherit(m, old, given, notef)
 	if err != nil || len(labels) == 0 {
 		return err
 	}
 
 	request := wire.LabelRequest{Set: labels}
-	if _, err := r.client.Label(ctx, m.ID, request); err != nil {
+	if _, err := r.client.UpdateLabels(ctx, m.ID, request); err != nil {
 		return err
 	}
 

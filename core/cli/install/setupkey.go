@@ -20,10 +20,10 @@ import (
 type teamKey struct {
 	keyring.KeyOption    // zero if the login will create a key
 	source               *keyring.Source
-	pickedAtPrompt       bool   // at the prompt
+	pickedAtPrompt       bool   // the user chose it from a list
 	differsFromHostLogin bool   // the host accepted another key
-	overridesEarlier     bool   // --key replaces the key that an earlier run picked
-	agentAdvice          string // see hostAgentAdvice
+	overridesSavedChoice bool   // --key replaces the key that an earlier run picked
+	identityAgentAdvice  string // see identityAgentAdvice
 }
 
 func describeKey(key keyring.KeyOption) string {
@@ -33,22 +33,22 @@ func describeKey(key keyring.KeyOption) string {
 	return key.String()
 }
 
-// chooseKey sets s.key. Without a prompt, that is the key that fleet login would use.
-func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) error {
-	earlier, err := s.record.KeyChoice(s.stateDir)
+// chooseTeamKey sets s.key. Without a prompt, that is the key that fleet login would use.
+func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bool) error {
+	earlier, err := s.savedProgress.KeyChoice(s.stateDir)
 	if err != nil {
 		return err
 	}
 
-	known, _ := s.call.Factory.Dirs.OpenPlane(s.record.URL)   // the login reports a damaged plane
-	if known != nil && known.Login().KeyFingerprint() != "" { // that key has used the invitation
+	known, _ := s.call.Factory.Dirs.OpenPlane(s.savedProgress.URL) // the login reports a damaged plane
+	if known != nil && known.Login().KeyFingerprint() != "" {      // that key has used the invitation
 		earlier = ""
 	}
 
 	chooser := keyring.NewChooser(s.call.Call, account.Config, account.LoginKey)
 	defer chooser.Close()
 
-	named := cmp.Or(s.keyFile, earlier)
+	named := cmp.Or(s.teamKeyFile, earlier)
 	s.key.source = keyring.NewSource("--key", named)
 	s.key.KeyOption, err = chooser.Resolve(s.key.source, known)
 	if errors.Is(err, keyring.ErrNoKey) { // the login creates one
@@ -57,21 +57,21 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 
 	isChosen := named != "" || (isRerun && err == nil)
 	if !isChosen && s.canPrompt() && !s.install.yes {
-		err = s.offerKeys(ctx, chooser, err)
+		err = s.promptForTeamKey(ctx, chooser, err)
 	}
 	if err != nil {
 		return s.explainKeyError(err, chooser, account.Config)
 	}
 
-	s.key.overridesEarlier = s.keyFile != "" && earlier != ""
-	s.key.agentAdvice = hostAgentAdvice(account.Config)
+	s.key.overridesSavedChoice = s.teamKeyFile != "" && earlier != ""
+	s.key.identityAgentAdvice = identityAgentAdvice(account.Config)
 	s.key.differsFromHostLogin = chooser.AcceptedFingerprint() != "" && chooser.AcceptedFingerprint() != s.key.Fingerprint
 	return nil
 }
 
-// offerKeys asks for the key, unless there is only one and the host did not accept another. usualErr says why fleet login
+// promptForTeamKey asks for the key, unless there is only one and the host did not accept another. usualErr says why fleet login
 // would find no key.
-func (s *setup) offerKeys(ctx context.Context, chooser *keyring.FirstKeyChooser, usualErr error) error {
+func (s *setup) promptForTeamKey(ctx context.Context, chooser *keyring.FirstKeyChooser, usualErr error) error {
 	options, err := chooser.UsableKeys()
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.FirstKeyChooser,
 	}
 
 	s.notef("Your team starts with one SSH key. It must be personal and permanent: if you lose it, you lose access.")
-	s.listKeys(options, accepted)
+	s.printKeyOptions(options, accepted)
 	if lacksAccepted {
 		s.notef("The host accepted %s. To use that key, set its IdentityAgent under Host fleet.invalid in ~/.ssh/config.", accepted)
 		s.notef("Then press Enter to cancel, and run setup again.")
@@ -110,7 +110,7 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.FirstKeyChooser,
 	return nil
 }
 
-func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
+func (s *setup) printKeyOptions(options []keyring.KeyOption, accepted string) {
 	for i, key := range options {
 		line := describeKey(key)
 		if accepted != "" && key.Fingerprint == accepted {
@@ -126,7 +126,7 @@ func (s *setup) listKeys(options []keyring.KeyOption, accepted string) {
 // explainKeyError adds the command with --key.
 func (s *setup) explainKeyError(err error, chooser *keyring.FirstKeyChooser, host *sshconfig.Config) error {
 	f := fault.Of(fmt.Errorf("%w; nothing was changed", err))
-	if s.keyFile != "" || f.ExitStatus == fault.Interrupted {
+	if s.teamKeyFile != "" || f.ExitStatus == fault.Interrupted {
 		return f
 	}
 
@@ -135,26 +135,26 @@ func (s *setup) explainKeyError(err error, chooser *keyring.FirstKeyChooser, hos
 		advice = "if the key that the host accepted is personal and permanent, run: " +
 			s.call.RerunCommand(command.WithFlagValue("key", options[0].FlagValue()))
 	} else if chooser.AcceptedFingerprint() != "" {
-		advice += "\n" + hostAgentAdvice(host)
+		advice += "\n" + identityAgentAdvice(host)
 	}
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+advice))
 }
 
-// hostAgentAdvice says how to make --key find a key in the host's IdentityAgent, or returns "" if the host has none.
+// identityAgentAdvice says how to make --key find a key in the host's IdentityAgent, or returns "" if the host has none.
 // It does not check whether that is necessary, because doing so could make a password manager prompt in a script.
-func hostAgentAdvice(host *sshconfig.Config) string {
+func identityAgentAdvice(host *sshconfig.Config) string {
 	if !host.IdentityAgentSet || host.IdentityAgent == "" {
 		return ""
 	}
 	return "if IdentityAgent is set only for this host, also set it under Host fleet.invalid in ~/.ssh/config, so that --key finds its keys"
 }
 
-func (s *setup) showKey() {
+func (s *setup) printTeamKey() {
 	s.notef("Your team's only key will be %s.", describeKey(s.key.KeyOption))
-	if s.key.differsFromHostLogin && !s.key.pickedAtPrompt && s.keyFile == "" {
+	if s.key.differsFromHostLogin && !s.key.pickedAtPrompt && s.teamKeyFile == "" {
 		s.notef("The host accepted a different key. To choose the team's key, pass --key.")
-		if s.key.agentAdvice != "" {
-			s.notef("Note: %s.", s.key.agentAdvice)
+		if s.key.identityAgentAdvice != "" {
+			s.notef("Note: %s.", s.key.identityAgentAdvice)
 		}
 	}
 }

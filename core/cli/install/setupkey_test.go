@@ -9,7 +9,7 @@ import (
 
 func TestAdviceForHostWithOwnAgent(t *testing.T) {
 	for socket, want := range map[string]bool{"/run/vault.sock": true, "": false} {
-		if got := hostAgentAdvice(&sshconfig.Config{IdentityAgent: socket, IdentityAgentSet: true}); strings.Contains(got, "Host fleet.invalid") != want {
+		if got := identityAgentAdvice(&sshconfig.Config{IdentityAgent: socket, IdentityAgentSet: true}); strings.Contains(got, "Host fleet.invalid") != want {
 			t.Errorf("IdentityAgent %q: got %q, want advice = %v", socket, got, want)
 		}
 	}

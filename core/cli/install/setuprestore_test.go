@@ -27,14 +27,14 @@ func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 			s := &setup{
 				call:          &factory.Call{Call: &command.Call{Getenv: func(string) string { return "" }}},
 				stateDir:      t.TempDir(),
-				restoreSource: &restoreSource{plane: plane, key: recoverykey.Key{Pin: keyPin}},
+				restoreSource: &restoreSource{plane: plane, recoveryKey: recoverykey.Key{Pin: keyPin}},
 			}
 			c.record.ID = "setup"
 			if err := c.record.Save(s.stateDir); err != nil {
 				t.Fatal(err)
 			}
 
-			if got, err := s.backupPin(t.Context()); got != c.want || (err != nil) != (c.want == "") {
+			if got, err := s.expectedBackupRootPin(t.Context()); got != c.want || (err != nil) != (c.want == "") {
 				t.Errorf("got %q and %v, want %q", got, err, c.want)
 			}
 		})

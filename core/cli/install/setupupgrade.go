@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// upgradeOnly handles --upgrade for a server that this workstation did not set up. It does not log in.
-func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
-	if s.install.identity.name != "" {
+// upgradeWithoutLogin handles --upgrade for a server that this workstation did not set up. It does not log in.
+func (s *setup) upgradeWithoutLogin(ctx context.Context, e *installenv.Env) error {
+	if s.install.nameAndLabels.name != "" {
 		return fault.Usagef("cannot use --name with a server that was not set up from this workstation").
 			WithHint("upgrade without --name, then use fleet install")
 	}
@@ -24,16 +24,16 @@ func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
 		return err
 	}
 
-	s.record = &planehost.Record{URL: s.hostState.URL, DepotURL: installed.DepotURL}
-	if err := s.checkSameURLs(); err != nil {
+	s.savedProgress = &planehost.Record{URL: s.hostState.URL, DepotURL: installed.DepotURL}
+	if err := s.checkURLsUnchanged(); err != nil {
 		return err
 	}
 
 	return s.upgradeServer(ctx, e, installed)
 }
 
-// considerUpgrade upgrades an existing server if the user asks or agrees, and otherwise points out that it is outdated.
-func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
+// upgradeIfAgreed upgrades an existing server if the user asks or agrees, and otherwise points out that it is outdated.
+func (s *setup) upgradeIfAgreed(ctx context.Context, e *installenv.Env) error {
 	installed, err := s.host.Installation(ctx, s.hostState)
 	switch {
 	case s.upgrade && err != nil:
@@ -105,11 +105,11 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		return err
 	}
 
-	if s.backupPath, err = s.host.BackUp(ctx, installed); err != nil {
+	if s.upgradeBackupPath, err = s.host.BackUp(ctx, installed); err != nil {
 		return err
 	}
 
-	s.call.Notef("backed up the server to %s on the host", s.backupPath)
+	s.call.Notef("backed up the server to %s on the host", s.upgradeBackupPath)
 	if err := s.host.Upgrade(ctx, installed, version); err != nil {
 		if now, _ := s.host.Installation(ctx, s.hostState); now.RunsVersion(installed.PlanedVersion) { // without a response, fleet claims nothing
 			s.call.Notef("the server is still running %s", installed.PlanedVersion)
@@ -117,15 +117,15 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		return err
 	}
 
-	s.upgradedTo = version
+	s.upgradedToVersion = version
 	s.notef("upgraded the server to %s", version)
 	return nil
 }
 
-// checkSameURLs refuses to move a server that is in use.
-func (s *setup) checkSameURLs() error {
-	r := s.record
-	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
+// checkURLsUnchanged refuses to move a server that is in use.
+func (s *setup) checkURLsUnchanged() error {
+	r := s.savedProgress
+	if cmp.Or(s.planeURL, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
 		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.URL, r.DepotURL).
 			WithHint("to move the plane with its machines, see: fleet help rotate url")
 	}

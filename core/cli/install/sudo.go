@@ -19,43 +19,43 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// planSudo prepares an install with --sudo before any connection is made. It returns the machines that will move from a
-// personal account to root, keyed by routeName. It finds them in the local links rather than on the host, where any
+// prepareSudoInstall prepares an install with --sudo before any connection is made. It returns the machines that will move from a
+// personal account to root, keyed by hostAndJumpName. It finds them in the local links rather than on the host, where any
 // account could plant misleading files.
-func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
-	links := planeops.KnownLinks(p)
+func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
+	links := planeops.LinksOrNil(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
 	if !usesSudo && !slices.ContainsFunc(links, localstate.Link.UsesSudo) {
 		return nil, nil
 	}
-	if usesSudo && opts.scope == agentpath.ScopeUser {
+	if usesSudo && opts.serviceScope == agentpath.ScopeUser {
 		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
 	}
 
 	byServer := map[hostkey.ServerID][]localstate.Link{}
 	for _, l := range links {
-		if route, err := l.ResolveChain(ctx, e.Resolver); err == nil {
-			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
+		if route, err := l.ResolveChain(ctx, e.SSHResolver); err == nil {
+			byServer[finalServerOf(route)] = append(byServer[finalServerOf(route)], l)
 		}
 	}
 
 	moves := map[string]localstate.Link{}
 	for _, o := range hosts {
-		route, err := e.Resolver.ResolveChain(ctx, o.Host, o.SSH)
+		route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSH)
 		if err != nil {
 			continue // the install reports it
 		}
 
-		old, err := findMachineToMove(o, route.Target.User, byServer[serverOf(route)])
+		old, err := findMachineToMoveToRoot(o, route.Target.User, byServer[finalServerOf(route)])
 		if err != nil {
 			return nil, err
 		}
 		if old != nil {
-			moves[routeName(o)] = *old
+			moves[hostAndJumpName(o)] = *old
 		}
 
 		if host, err := reach.SudoHostOf(e.Call, route); err == nil && o.Sudo {
-			e.SudoHosts = append(e.SudoHosts, host)
+			e.UnlinkedSudoHosts = append(e.UnlinkedSudoHosts, host)
 		}
 	}
 
@@ -67,13 +67,13 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
-func serverOf(route *sshconfig.Chain) hostkey.ServerID {
+func finalServerOf(route *sshconfig.Chain) hostkey.ServerID {
 	return ssh.HostKeyIDs(route)[len(route.Jumps)]
 }
 
-// findMachineToMove returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
+// findMachineToMoveToRoot returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.
-func findMachineToMove(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
+func findMachineToMoveToRoot(o install.Options, user string, links []localstate.Link) (*localstate.Link, error) {
 	root := slices.IndexFunc(links, localstate.Link.UsesSudo)
 	personal := slices.DeleteFunc(slices.Clone(links), func(l localstate.Link) bool { return l.Account == "root" })
 	own := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Account == user })
@@ -148,5 +148,5 @@ func (opts *installOptions) confirmRootSigners(ctx context.Context, c *command.C
 		c.Notef("This command does not send releases. To see what would run as root: fleet release sync --dry-run")
 	}
 
-	return c.ConfirmIfInteractive(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
+	return c.ConfirmIfInteractive(ctx, opts.yes || opts.fanoutPace.DryRun, "Install the agent as root (yes/no)? ")
 }

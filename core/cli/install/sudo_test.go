@@ -31,7 +31,7 @@ func TestWhichMachineMovesToRoot(t *testing.T) {
 		"without --sudo":          {install.Options{}, root, "mo", "conflict"},
 		"a personal one, asked":   {install.Options{Scope: "user"}, root, "mo", ""},
 	} {
-		old, err := findMachineToMove(c.o, c.user, c.links)
+		old, err := findMachineToMoveToRoot(c.o, c.user, c.links)
 		got := fault.CodeOf(err)
 		if old != nil {
 			got = old.MachineName

@@ -16,9 +16,9 @@ import (
 )
 
 type testOptions struct {
-	host        string
-	destination installenv.Destination
-	scope       string
+	host         string
+	destination  installenv.DestinationOptions
+	serviceScope string
 }
 
 func testCommand(b installenv.Build) *command.Command {
@@ -36,27 +36,27 @@ HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test does not pin a
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.host},
-		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.scope)),
+		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(installenv.ScopeFlag(&opts.serviceScope)),
 		Run:        factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	host := strings.TrimSpace(opts.host)
-	if err := installenv.CheckScope(opts.scope); err != nil {
+	if err := installenv.CheckScope(opts.serviceScope); err != nil {
 		return err
 	}
 
-	if err := opts.destination.Check(c.Call, host); err != nil {
+	if err := opts.destination.CheckHostsAndPort(c.Call, host); err != nil {
 		return err
 	}
 
-	by, err := opts.destination.Confirmation(c.Call)
+	by, err := opts.destination.HostKeyConfirmation(c.Call)
 	if err != nil {
 		return err
 	}
 
-	h, err := opts.destination.Find(ctx, c, host)
+	h, err := opts.destination.ResolveHostArg(ctx, c, host)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	probe := func(ctx context.Context, remote *hostshell.PluginHost) (map[string][]sdk.Finding, error) {
 		return runProbes(ctx, e, remote)
 	}
-	doc, err := in.Test(ctx, h.Destination, h.SSHFlags, by, cmp.Or(opts.scope, h.ServiceScope), probe)
+	doc, err := in.Test(ctx, h.Destination, h.SSHFlags, by, cmp.Or(opts.serviceScope, h.ServiceScope), probe)
 	if c.WantsJSON() {
 		if perr := c.PrintJSON(doc); perr != nil {
 			return perr
@@ -90,7 +90,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 
 // runProbes runs the locally installed probe plugins on a remote host.
 func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.PluginHost) (map[string][]sdk.Finding, error) {
-	names, err := e.Catalog.RunnableNames(sdk.KindProbe)
+	names, err := e.PluginCatalog.RunnableNames(sdk.KindProbe)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.PluginHost) 
 	out := map[string][]sdk.Finding{}
 	var problems []error
 	for _, name := range names {
-		p, err := e.Catalog.LaunchProbe(ctx, name)
+		p, err := e.PluginCatalog.LaunchProbe(ctx, name)
 		if err != nil {
 			problems = append(problems, err)
 			continue

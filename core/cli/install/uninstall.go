@@ -21,13 +21,13 @@ import (
 )
 
 type uninstallOptions struct {
-	destination    installenv.Destination
-	scope          string
-	onlyID         string
-	acceptLostWork bool
-	removeKeys     bool
-	sudo           bool
-	orOrder        agentmaint.Options
+	destination          installenv.DestinationOptions
+	serviceScope         string
+	requiredMachineID    string
+	acceptLostWork       bool
+	removeAuthorizedKeys bool
+	sudo                 bool
+	orderFallback        agentmaint.Options
 }
 
 var uninstallSpec = fanout.CommandSpec{DryRunVerb: "uninstall", NeedsSSHLink: true, Destructive: true, QueuesTeamChanges: true}
@@ -54,8 +54,8 @@ machine.
 
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
-		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
-			command.Bool(&opts.removeKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
+		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orderFallback.Flags(), command.Flags{
+			command.Bool(&opts.removeAuthorizedKeys, "remove-keys", "also remove the colleagues' keys that fleet added to authorized_keys"),
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions would be lost"),
 		}),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
@@ -64,22 +64,22 @@ machine.
 
 // hostFlags returns the flags that apply only to a HOST.
 func (opts *uninstallOptions) hostFlags() command.Flags {
-	return opts.destination.Flags().With(installenv.ScopeFlag(&opts.scope), installenv.SudoFlag(&opts.sudo),
-		command.String(&opts.onlyID, "only-id", "", "with HOST, uninstall only if the agent belongs to the machine with this `ID`"))
+	return opts.destination.Flags().With(installenv.ScopeFlag(&opts.serviceScope), installenv.SudoFlag(&opts.sudo),
+		command.String(&opts.requiredMachineID, "only-id", "", "with HOST, uninstall only if the agent belongs to the machine with this `ID`"))
 }
 
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
 // such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
 func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if err := opts.orOrder.Check(c.Call); err != nil {
+	if err := opts.orderFallback.Check(c.Call); err != nil {
 		return err
 	}
 
 	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGivenFlag(opts.hostFlags()) != ""
 	switch {
-	case isHost && opts.orOrder.FallsBackToOrder:
+	case isHost && opts.orderFallback.FallsBackToOrder:
 		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
-	case opts.removeKeys && opts.orOrder.FallsBackToOrder:
+	case opts.removeAuthorizedKeys && opts.orderFallback.FallsBackToOrder:
 		return fault.Usagef("--remove-keys needs SSH, so it cannot be used with --or-order")
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
@@ -90,33 +90,33 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 		return err
 	}
 	if !sel.DryRun {
-		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
+		releasecmd.RecordVersionVerdicts(ctx, c, opts.orderFallback.SignKeyFile)
 	}
 
-	installer, err := opts.orOrder.NewInstaller(e, sel)
+	installer, err := opts.orderFallback.NewInstaller(e, sel)
 	if err != nil {
 		return err
 	}
 
-	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeKeys: opts.removeKeys})
+	return opts.orderFallback.RunChange(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeAuthorizedKeys: opts.removeAuthorizedKeys})
 }
 
 // uninstall implements agentmaint.Change and agentmaint.Finisher.
 type uninstall struct {
-	installer      *agentmaint.Installer
-	acceptLostWork bool
-	removeKeys     bool
+	installer            *agentmaint.Installer
+	acceptLostWork       bool
+	removeAuthorizedKeys bool
 }
 
 func (u uninstall) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := u.installer.Do(ctx, one, "uninstalled", u.steps)
+	outcome, err := u.installer.RunOnMachine(ctx, one, "uninstalled", u.runSteps)
 	if doc, is := outcome.JSONDocument.(*wire.Install); is && err == nil && !one.WantsJSON() {
-		noteLeftovers(one.Call.Call, doc)
+		warnOfLeftovers(one.Call.Call, doc)
 	}
 	return outcome, err
 }
 
-func noteLeftovers(c *command.Call, doc *wire.Install) {
+func warnOfLeftovers(c *command.Call, doc *wire.Install) {
 	for _, step := range doc.Steps {
 		keepsKeys := step.Name == install.StepKeys && step.Status == wire.StepSkipped
 		if keepsKeys || step.Name == steps.StepKeptWork {
@@ -125,9 +125,9 @@ func noteLeftovers(c *command.Call, doc *wire.Install) {
 	}
 }
 
-func (u uninstall) steps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
+func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.AcceptLostWork = u.acceptLostWork
-	in.RemoveKeys = u.removeKeys
+	in.RemoveKeys = u.removeAuthorizedKeys
 	return in.Uninstall(ctx, link)
 }
 
@@ -138,24 +138,24 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
 	forMachines := slices.DeleteFunc(fanout.CommandSpec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
-	if len(c.Args) != 1 || c.FirstGivenFlag(forMachines) != "" || opts.orOrder.HasCanaries() {
+	if len(c.Args) != 1 || c.FirstGivenFlag(forMachines) != "" || opts.orderFallback.HasCanaries() {
 		return fault.Usagef(
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope, OnlyID: opts.requiredMachineID, Sudo: opts.sudo}
 	var err error
-	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
+	if o.Confirm, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 		return err
 	}
 
-	if err := cmp.Or(installenv.CheckScope(o.Scope), opts.destination.Check(c.Call, o.Host)); err != nil {
+	if err := cmp.Or(installenv.CheckScope(o.Scope), opts.destination.CheckHostsAndPort(c.Call, o.Host)); err != nil {
 		return err
 	}
 
 	p, client, err := e.Call.Factory.ConnectPlane()
 	if err == nil {
-		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
+		releasecmd.RecordVersionVerdicts(ctx, c, opts.orderFallback.SignKeyFile)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}
@@ -166,15 +166,15 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	}
 
 	in.AcceptLostWork = opts.acceptLostWork
-	in.RemoveKeys = opts.removeKeys
+	in.RemoveKeys = opts.removeAuthorizedKeys
 	progress := installenv.ShowProgress(c.Call, in)
 	o.IgnoreMissing = fanout.HasIgnoreMissingFlag(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
-		in.AskHostKey = progress.AskHostKey(c.Call)
+		in.AskHostKey = progress.HostKeyPrompt(c.Call)
 	}
 
 	doc, err := in.UninstallHost(ctx, o)
-	progress.Done()
+	progress.Erase()
 	if c.WantsJSON() {
 		return cmp.Or(c.PrintJSON(phrase.WithMachineRef("", "", doc)), err)
 	}
@@ -189,7 +189,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 		}
 	}
 
-	noteLeftovers(c.Call, doc)
+	warnOfLeftovers(c.Call, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
 }

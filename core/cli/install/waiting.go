@@ -23,9 +23,9 @@ import (
 // labelSerial is the signed label with which the team remembers that a serial number is used.
 const labelSerial = "serial"
 
-// serialKey returns the normalized form of a serial number, which is stored in labelSerial and used for comparisons. If
+// normalizeSerial returns the normalized form of a serial number, which is stored in labelSerial and used for comparisons. If
 // the number is not allowed in a label, such as a MAC address, which the plane must not store, it returns a digest.
-func serialKey(serial string) string {
+func normalizeSerial(serial string) string {
 	key := strings.ToUpper(serial)
 	if naming.CheckLabels(map[string]string{labelSerial: key}) != nil {
 		return fmt.Sprintf("sha256-%.10x", sha256.Sum256([]byte(key)))
@@ -36,21 +36,21 @@ func serialKey(serial string) string {
 // imageCopy is a machine that booted from a disk image and is waiting for approval.
 type imageCopy struct {
 	join.Request
-	sealedRequest       []byte
+	sealedJoinRequest   []byte
 	interruptedApproval *localstate.Approval // set if an approval was interrupted
-	image               string
+	imageName           string
 	imageRetired        bool
-	blockedReason       string // why it cannot be approved by serial number, or ""
+	heldReason          string // why it cannot be approved by serial number, or ""
 }
 
 // waitingCopies holds the machines that are waiting for approval, and the serial numbers that the team already uses.
 type waitingCopies struct {
-	copies        []imageCopy       // sorted by serial number
-	nameBySerial  map[string]string // the names of the team's machines, by serialKey
-	countBySerial map[string]int    // the number of copies, by serialKey
+	copies              []imageCopy       // sorted by serial number
+	teamMachineBySerial map[string]string // the names of the team's machines, by normalizeSerial
+	countBySerial       map[string]int    // the number of copies, by normalizeSerial
 }
 
-func findCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies, error) {
+func findWaitingCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies, error) {
 	c, p := plane.Call, plane.Plane
 	images, err := team.Images(ctx, factory.TeamDeps(factory.CallOf(c), p, ""))
 	if err != nil {
@@ -62,7 +62,7 @@ func findCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies
 		return waitingCopies{}, err
 	}
 
-	requests, err := plane.ImageRequests(ctx)
+	requests, err := plane.PendingImageRequests(ctx)
 	if err != nil {
 		return waitingCopies{}, err
 	}
@@ -78,8 +78,8 @@ func findCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies
 		}
 	}
 
-	w, unknown := decryptRequests(images, entries, requests.Sealed)
-	w.attachInterrupted(begun)
+	w, unknown := decryptJoinRequests(images, entries, requests.Sealed)
+	w.attachPendingApprovals(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.CountWithNoun(unknown, "request", "requests"), advice)
@@ -88,16 +88,16 @@ func findCopies(ctx context.Context, plane keyring.TouchAdmitter) (waitingCopies
 	return w, nil
 }
 
-// decryptRequests decrypts the join requests, and notes why any of them cannot be approved by serial number. It also
+// decryptJoinRequests decrypts the join requests, and notes why any of them cannot be approved by serial number. It also
 // returns how many requests belong to no known image.
-func decryptRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
-	w.nameBySerial = map[string]string{}
+func decryptJoinRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
+	w.teamMachineBySerial = map[string]string{}
 	for _, e := range entries {
 		serial := e.Labels[labelSerial]
-		hasSuccessor := e.Labels[naming.ReplacedByLabel] != "" && w.nameBySerial[serial] != ""
+		hasSuccessor := e.Labels[naming.ReplacedByLabel] != "" && w.teamMachineBySerial[serial] != ""
 		if serial != "" && !hasSuccessor {
-			w.nameBySerial[serialKey(serial)] = cmp.Or(e.Name, e.ID)
-			w.nameBySerial[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
+			w.teamMachineBySerial[normalizeSerial(serial)] = cmp.Or(e.Name, e.ID)
+			w.teamMachineBySerial[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
 		}
 	}
 
@@ -105,7 +105,7 @@ func decryptRequests(images []team.Image, entries []localstate.TeamEntry, reques
 	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.DecryptJoinRequest(images, sealed)
-		one := imageCopy{Request: request, sealedRequest: sealed, image: image.Name, imageRetired: image.Retired}
+		one := imageCopy{Request: request, sealedJoinRequest: sealed, imageName: image.Name, imageRetired: image.Retired}
 		if !opened {
 			unknown++
 		}
@@ -116,21 +116,21 @@ func decryptRequests(images []team.Image, entries []localstate.TeamEntry, reques
 		seen[one.Request] = true
 		w.copies = append(w.copies, one)
 		if !one.imageRetired {
-			w.countBySerial[serialKey(one.Serial)]++
+			w.countBySerial[normalizeSerial(one.Serial)]++
 		}
 	}
 
 	for i := range w.copies {
 		one := &w.copies[i]
-		switch key := serialKey(one.Serial); {
+		switch key := normalizeSerial(one.Serial); {
 		case one.imageRetired:
-			one.blockedReason = "its image is retired"
+			one.heldReason = "its image is retired"
 		case one.Serial == "":
-			one.blockedReason = "it has no serial number"
+			one.heldReason = "it has no serial number"
 		case w.countBySerial[key] > 1:
-			one.blockedReason = fmt.Sprintf("%d machines claim this number", w.countBySerial[key])
-		case w.nameBySerial[key] != "":
-			one.blockedReason = w.nameBySerial[key] + " has this number"
+			one.heldReason = fmt.Sprintf("%d machines claim this number", w.countBySerial[key])
+		case w.teamMachineBySerial[key] != "":
+			one.heldReason = w.teamMachineBySerial[key] + " has this number"
 		}
 	}
 
@@ -144,35 +144,35 @@ const schemaWaiting = "fleet.waiting/v1"
 
 // waitingDoc is the JSON document with the schema fleet.waiting/v1.
 type waitingDoc struct {
-	Schema  string    `json:"schema"`
-	Waiting []copyDoc `json:"waiting"`
+	Schema  string           `json:"schema"`
+	Waiting []waitingCopyDoc `json:"waiting"`
 }
 
-type copyDoc struct {
-	Code    string `json:"code"`
-	Serial  string `json:"serial"`
-	Model   string `json:"model"`
-	Image   string `json:"image"`
-	Blocked string `json:"held,omitempty"`
+type waitingCopyDoc struct {
+	Code       string `json:"code"`
+	Serial     string `json:"serial"`
+	Model      string `json:"model"`
+	Image      string `json:"image"`
+	HeldReason string `json:"held,omitempty"`
 }
 
-func (one imageCopy) doc() copyDoc {
-	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.blockedReason}
+func (one imageCopy) doc() waitingCopyDoc {
+	return waitingCopyDoc{one.Code().Reveal(), one.Serial, one.Model, one.imageName, one.heldReason}
 }
 
 func (w waitingCopies) show(c *command.Call) error {
-	doc := waitingDoc{schemaWaiting, []copyDoc{}}
+	doc := waitingDoc{schemaWaiting, []waitingCopyDoc{}}
 	grid := &termtable.Grid{Header: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, TruncatableColumns: []int{2, 3}}
 	for _, one := range w.copies {
 		state := termtable.Cell{Text: "waiting"}
 		if one.interruptedApproval != nil {
 			state.Text = "interrupted; approve it again"
 		}
-		if one.blockedReason != "" {
-			state = termtable.Cell{Text: "held: " + one.blockedReason, Shade: termtable.Bad}
+		if one.heldReason != "" {
+			state = termtable.Cell{Text: "held: " + one.heldReason, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(termtable.PlainCells(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
+		grid.Add(append(termtable.PlainCells(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.imageName), state)...)
 	}
 
 	if c.WantsJSON() {
@@ -185,7 +185,7 @@ func (w waitingCopies) show(c *command.Call) error {
 	}
 
 	err := grid.Write(termtable.ScreenOf(c))
-	for _, line := range w.nextSteps(doc.Waiting) {
+	for _, line := range w.approveCommandHints(doc.Waiting) {
 		c.Notef("%s", line)
 	}
 
@@ -199,16 +199,16 @@ func (w waitingCopies) show(c *command.Call) error {
 // maxHintedCopies limits how many approval commands fleet suggests.
 const maxHintedCopies = 3
 
-// nextSteps returns commands that approve the first few of these machines. Anyone with the image can claim any serial
+// approveCommandHints returns commands that approve the first few of these machines. Anyone with the image can claim any serial
 // number, so each hint tells the user to compare the code on the device first.
-func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
+func (w waitingCopies) approveCommandHints(among []waitingCopyDoc) (lines []string) {
 	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {
 		code := one.Code().Reveal()
-		if one.imageRetired || len(lines) == maxHintedCopies || !slices.ContainsFunc(among, func(d copyDoc) bool { return d.Code == code }) {
+		if one.imageRetired || len(lines) == maxHintedCopies || !slices.ContainsFunc(among, func(d waitingCopyDoc) bool { return d.Code == code }) {
 			continue
 		}
-		if old := w.nameBySerial[serialKey(one.Serial)]; old != "" && one.interruptedApproval == nil {
+		if old := w.teamMachineBySerial[normalizeSerial(one.Serial)]; old != "" && one.interruptedApproval == nil {
 			lines = append(lines, "if "+old+" was reflashed and its own screen shows this code: "+
 				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
 		} else if !hasExample {

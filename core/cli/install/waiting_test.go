@@ -14,8 +14,8 @@ func TestSerialNumberBelongsToMachineThatHasReplacedAnother(t *testing.T) {
 	current.Name = "kiosk"
 	current.Labels = map[string]string{labelSerial: "SN-1"}
 	for _, entries := range [][]localstate.TeamEntry{{old, current}, {current, old}} {
-		w, _ := decryptRequests(nil, entries, nil)
-		if got := w.nameBySerial[serialKey("SN-1")]; got != "kiosk" {
+		w, _ := decryptJoinRequests(nil, entries, nil)
+		if got := w.teamMachineBySerial[normalizeSerial("SN-1")]; got != "kiosk" {
 			t.Errorf("with %s first, the number belongs to %s", entries[0].Name, got)
 		}
 	}

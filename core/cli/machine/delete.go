@@ -59,7 +59,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	d := &deletion{plane: plane, client: client, dryRun: selection.DryRun, remove: client.Delete}
+	d := &deletion{plane: plane, client: client, dryRun: selection.DryRun, deleteAtPlane: client.Delete}
 	machines, err := selection.ResolveMachines(ctx, c, d.find)
 	if err != nil {
 		return err
@@ -67,14 +67,14 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 
 	links, _ := linksByMachine(c) // the links only improve the uninstall hint, so ignore errors
 	if len(machines) > maxSingleDeletes && !selection.ParallelGiven && selection.MaxFailed == 0 {
-		d.remove = client.Deleter().Delete
+		d.deleteAtPlane = client.NewBatchDeleter().Delete
 		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 	}
 
 	var rows map[string]wire.Machine
 	asks := c.Interactive() && !selection.HasYesFlag
 	if (asks || !c.WantsJSON()) && !selection.DryRun {
-		rows, _ = client.Resolve(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
+		rows, _ = client.ResolveMachines(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
 
 	if asks {
@@ -84,7 +84,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 
 	if !selection.DryRun {
-		releasecmd.RecordVerdicts(ctx, c, "")
+		releasecmd.RecordVersionVerdicts(ctx, c, "")
 	}
 
 	replaced := map[string]bool{}
@@ -94,10 +94,10 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	}
 	deleteErr := selection.RunEach(ctx, c, machines, d.deleteOne, nil)
 
-	deleted := slices.DeleteFunc(machines, d.stillExists)
+	deleted := slices.DeleteFunc(machines, d.wasNotDeleted)
 	unlinkErr := unlinkDeleted(ctx, plane, deleted)
 	for _, m := range deleted {
-		if next, found := successorOf(plane, m); found {
+		if next, found := sameNameSuccessor(plane, m); found {
 			replaced[m.ID] = replaced[m.ID] || links[m.ID].Host == next.Host
 			unlinkErr = cmp.Or(unlinkErr, assignFreedName(plane, links[m.ID], next))
 		}
@@ -165,11 +165,11 @@ func confirmUnlinkedDeletes(ctx context.Context, c *command.Call, machines []loo
 
 // deletion holds the state of a running fleet delete command.
 type deletion struct {
-	plane      *localstate.Plane
-	client     *planeclient.Client
-	dryRun     bool
-	remove     func(ctx context.Context, id string) (wire.DeleteAnswer, error)
-	deletedIDs sync.Map // the keys are the IDs of the machines that were deleted
+	plane         *localstate.Plane
+	client        *planeclient.Client
+	dryRun        bool
+	deleteAtPlane func(ctx context.Context, id string) (wire.DeleteAnswer, error)
+	deletedIDs    sync.Map // the keys are the IDs of the machines that were deleted
 	// teamOnlyIDs has the IDs of the machines that only the team has.
 	teamOnlyIDs sync.Map
 }
@@ -206,27 +206,27 @@ func (d *deletion) findOnlyInTeam(ctx context.Context, idOrName string) (entry l
 
 // isNotAtPlane reports whether the plane has said that it has deleted a machine, or does not know it.
 func isNotAtPlane(err error) bool {
-	return fault.CodeOf(err) == wire.CodeNotFound || errors.As(err, new(*planeclient.DeletedError))
+	return fault.CodeOf(err) == wire.CodeNotFound || errors.As(err, new(*planeclient.MachineDeletedError))
 }
 
 func (d *deletion) deleteOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	_, err := d.remove(ctx, one.ID) // the plane also says whether the caller may delete
+	_, err := d.deleteAtPlane(ctx, one.ID) // the plane also says whether the caller may delete
 	_, isForgotten := d.teamOnlyIDs.Load(one.ID)
 	if err != nil && (!isForgotten || !isNotAtPlane(err)) {
 		return fanout.Outcome{}, err
 	}
 	d.deletedIDs.Store(one.ID, true)
-	return fanout.Outcome{Description: "deleted", PrintText: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
+	return fanout.Outcome{Description: "deleted", PrintText: termtable.MachineResultPrinter(one.ID, one.Name, "deleted")}, nil
 }
 
-func (d *deletion) stillExists(m lookup.Machine) bool {
+func (d *deletion) wasNotDeleted(m lookup.Machine) bool {
 	_, deleted := d.deletedIDs.Load(m.ID)
 	return !deleted
 }
 
 // unlinkIfDeleted removes a machine's link if err reports that the machine has already been deleted.
 func unlinkIfDeleted(ctx context.Context, p *localstate.Plane, err error) error {
-	var gone *planeclient.DeletedError
+	var gone *planeclient.MachineDeletedError
 	if !errors.As(err, &gone) {
 		return nil
 	}
@@ -275,8 +275,8 @@ func uninstallInstructions(links map[string]localstate.Link, id string, agent wi
 	return there + user
 }
 
-// successorOf returns the only remaining link with the name of a deleted machine.
-func successorOf(p *localstate.Plane, deleted lookup.Machine) (next localstate.Link, found bool) {
+// sameNameSuccessor returns the only remaining link with the name of a deleted machine.
+func sameNameSuccessor(p *localstate.Plane, deleted lookup.Machine) (next localstate.Link, found bool) {
 	next, found, _ = p.Links().Find(deleted.Name, true)
 	return next, found && deleted.Name != "" && next.MachineID != deleted.ID
 }

@@ -23,7 +23,7 @@ import (
 
 type eventsOptions struct {
 	since, until string
-	output       string
+	outputFormat string
 }
 
 func eventsCommand() *command.Command {
@@ -47,7 +47,7 @@ durations.`,
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
 			command.NoHeaderFlag(),
-			command.Choice(&opts.output, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
+			command.Choice(&opts.outputFormat, "output", "table", "`FORMAT`: table or csv", "table", "csv").Alias("o"),
 		),
 		MaxArgs: -1,
 		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runEvents(ctx, c, opts) }),
@@ -55,11 +55,11 @@ durations.`,
 }
 
 func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
-	filter, words, err := listFilter(c.Call, nil)
+	filter, words, err := parseListFilter(c.Call, nil)
 	switch {
 	case err != nil:
 		return err
-	case opts.output == "csv" && c.WantsJSON():
+	case opts.outputFormat == "csv" && c.WantsJSON():
 		return fault.Usagef("cannot use -o with --json")
 	}
 	since, until, err := opts.period(time.Now())
@@ -97,7 +97,7 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		return err
 	}
 	if !c.WantsJSON() {
-		noteMissingEvents(c.Call, doc, since)
+		warnOfMissingEvents(c.Call, doc, since)
 	}
 	if !until.IsZero() {
 		doc.Events = slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return !e.At.Before(until) })
@@ -110,8 +110,8 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 		}
 		return c.PrintJSON(doc)
 	}
-	if opts.output == "csv" {
-		return writeCSV(c.Call, eventRows(doc.Events))
+	if opts.outputFormat == "csv" {
+		return writeCSV(c.Call, eventCSVRows(doc.Events))
 	}
 
 	if len(doc.Events) == 0 {
@@ -161,8 +161,8 @@ func addReplacedMachines(ctx context.Context, client *planeclient.Client, ids []
 	return ids, err
 }
 
-// noteMissingEvents keeps a person from taking a gap in the record for a time without outages.
-func noteMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
+// warnOfMissingEvents keeps a person from taking a gap in the record for a time without outages.
+func warnOfMissingEvents(c *command.Call, doc wire.Events, since time.Time) {
 	if began := doc.RecordedSince; began != nil && began.After(since) {
 		c.Notef("the plane has recorded events only since %s", began.Display())
 	}
@@ -187,7 +187,7 @@ func eventGrid(events []wire.Event) *termtable.Grid {
 	return grid
 }
 
-func eventRows(events []wire.Event) [][]string {
+func eventCSVRows(events []wire.Event) [][]string {
 	rows := [][]string{{"at", "name", "machine", "kind", "ended_at", "duration_s", "detail"}}
 	for _, e := range events {
 		var ended, seconds string

@@ -49,7 +49,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
-	req, err := labelRequest(selection.TrailingArgs)
+	req, err := parseLabelRequest(selection.TrailingArgs)
 	if err != nil {
 		return err
 	}
@@ -61,22 +61,22 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		return err
 	}
 
-	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.PlaneFindFunc(client))
 	if err != nil {
 		return err
 	}
 
 	l := &labelRun{plane: plane, client: client, req: req, catchUp: catchUp}
-	catchUp.Labels = &req
+	catchUp.LabelChange = &req
 	catchUp.DryRun = selection.DryRun
-	defer l.noteOpenOrders(ctx, c.Call, machines)
+	defer l.warnOfOpenOrders(ctx, c.Call, machines)
 
 	if selection.DryRun {
 		if err := checkMayLabel(c, plane); err != nil {
 			return err
 		}
 		for _, m := range machines {
-			catchUp.Add(m.ID)
+			catchUp.AddMachine(m.ID)
 		}
 		catchUp.QueueOrders(ctx, c, via)
 		selection.Spec.HandlesDryRun = true
@@ -85,7 +85,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	defer catchUp.QueueOrders(ctx, c, via)
 
 	labelErr := selection.RunEach(ctx, c, machines, l.labelOne, nil)
-	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.unsignedLabels, !selection.HasYesFlag)
+	offerErr := teamautosave.OfferToSignLabels(ctx, c.Call, plane, l.labelDisputes, !selection.HasYesFlag)
 	return cmp.Or(labelErr, offerErr)
 }
 
@@ -107,12 +107,12 @@ type labelRun struct {
 	req     wire.LabelRequest
 	catchUp *releasecmd.CatchUp
 
-	mu             sync.Mutex
-	unsignedLabels []team.LabelDispute // the other labels of the machines that get their first signed one
+	mu            sync.Mutex
+	labelDisputes []team.LabelDispute // the other labels of the machines that get their first signed one
 }
 
-// labelRequest parses the arguments K=V and K-.
-func labelRequest(args []string) (wire.LabelRequest, error) {
+// parseLabelRequest parses the arguments K=V and K-.
+func parseLabelRequest(args []string) (wire.LabelRequest, error) {
 	req := wire.LabelRequest{Set: map[string]string{}}
 	if len(args) == 0 {
 		return req, fault.Usagef("no label given: KEY=VALUE sets a label, KEY- removes it")
@@ -154,15 +154,15 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-// collectUnsignedLabels keeps the labels that a machine's first signed label would void.
-func (l *labelRun) collectUnsignedLabels(one *fanout.MachineCall, atPlane map[string]string) error {
+// collectLabelDispute keeps the labels that a machine's first signed label would void.
+func (l *labelRun) collectLabelDispute(one *fanout.MachineCall, atPlane map[string]string) error {
 	entry, err := l.plane.TeamEntries().Get(one.ID)
 	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.LabelsForPlane()) > 0 {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unsignedLabels = append(l.unsignedLabels, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.DisplayName(), Labels: l.req.Set}, atPlane))
+	l.labelDisputes = append(l.labelDisputes, team.NewLabelDispute(localstate.TeamEntry{ID: one.ID, Name: one.DisplayName(), Labels: l.req.Set}, atPlane))
 	return nil
 }
 
@@ -172,11 +172,11 @@ func (l *labelRun) previewOne(_ context.Context, one *fanout.MachineCall) (fanou
 		_, err := c.Stdout.Printf("%s  %s\n", one.DisplayName(), description)
 		return err
 	}
-	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), PrintText: show}, nil
+	return fanout.Outcome{Description: description, Changes: l.catchUp.PlannedChanges(one.ID), PrintText: show}, nil
 }
 
 func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	m, err := l.client.Label(ctx, one.ID, l.req)
+	m, err := l.client.UpdateLabels(ctx, one.ID, l.req)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -184,11 +184,11 @@ func (l *labelRun) labelOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	if err := l.plane.Changes().QueueLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := l.collectUnsignedLabels(one, m.Labels); err != nil {
+	if err := l.collectLabelDispute(one, m.Labels); err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	l.catchUp.Add(one.ID)
+	l.catchUp.AddMachine(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineNameOrID(m.Name, m.ID), cmp.Or(phrase.FormatPairs(m.Labels), "no labels"))

@@ -38,8 +38,8 @@ func checkReservedLabels(c *command.Call, plane *localstate.Plane, req wire.Labe
 	return nil
 }
 
-// noteOpenOrders lists the orders that the change cannot stop, and those that the plane now holds.
-func (l *labelRun) noteOpenOrders(ctx context.Context, c *command.Call, machines []lookup.Machine) {
+// warnOfOpenOrders lists the orders that the change cannot stop, and those that the plane now holds.
+func (l *labelRun) warnOfOpenOrders(ctx context.Context, c *command.Call, machines []lookup.Machine) {
 	if ctx.Err() != nil || !l.plane.Team().Mode().HasChain() {
 		return
 	}

@@ -18,14 +18,14 @@ import (
 )
 
 type lsOptions struct {
-	sortBy     string
-	output     string
-	outputSet  bool
-	countBy    string
-	counts     bool
-	watch      bool
-	showLabels bool
-	releases   []string
+	sortBy         string
+	outputFormat   string
+	outputSet      bool
+	countBy        string
+	countBySet     bool
+	watch          bool
+	showLabels     bool
+	releaseFilters []string
 }
 
 func lsCommand() *command.Command {
@@ -56,9 +56,9 @@ MACHINE lists all machines with that ID or name or, if there are none, with that
 machines share a name, the table adds your link's account and the start of each ID, which you
 can use as MACHINE.`,
 		Flags: command.ListFlags().With(fanout.FilterFlags()...).With(fanout.IgnoreMissingFlag()...).With(
-			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
-			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").TrackSet(&opts.outputSet),
-			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").TrackSet(&opts.counts),
+			command.Strings(&opts.releaseFilters, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
+			command.String(&opts.outputFormat, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").TrackSet(&opts.outputSet),
+			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").TrackSet(&opts.countBySet),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
 			command.Bool(&opts.showLabels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
@@ -67,38 +67,40 @@ can use as MACHINE.`,
 		MuxPolicy: command.MuxPolicy{
 			CommitPoint: command.CommitOnOutput,
 			Accepts: func(c *command.Call) bool {
-				return !opts.watch && !opts.ansible() && !opts.csv() && !slices.Contains(c.Args, "-")
+				return !opts.watch && !opts.wantsAnsibleInventory() && !opts.csv() && !slices.Contains(c.Args, "-")
 			},
 		},
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLs(ctx, c, opts) }),
 	}
 }
 
-func (o lsOptions) wide() bool    { return o.output == "wide" }
-func (o lsOptions) ansible() bool { return o.output == "ansible" }
+func (o lsOptions) wide() bool                  { return o.outputFormat == "wide" }
+func (o lsOptions) wantsAnsibleInventory() bool { return o.outputFormat == "ansible" }
 
-func (o lsOptions) csv() bool { return o.output == "csv" || strings.HasPrefix(o.output, "csv=") }
+func (o lsOptions) csv() bool {
+	return o.outputFormat == "csv" || strings.HasPrefix(o.outputFormat, "csv=")
+}
 
 // columns returns the columns of -o or --count-by, or nil if the command line chooses none.
 func (o lsOptions) columns() ([]column, error) {
 	switch {
-	case o.counts:
+	case o.countBySet:
 		return parseColumns("--count-by", o.countBy)
-	case !o.outputSet || o.wide() || o.ansible():
+	case !o.outputSet || o.wide() || o.wantsAnsibleInventory():
 		return nil, nil
-	case o.output == "csv":
+	case o.outputFormat == "csv":
 		return parseColumns("-o", "name,id,presence,lifecycle,readiness,owner,version,labels,releases,blockers")
 	case o.csv():
-		return o.chosenColumns(strings.TrimPrefix(o.output, "csv="))
-	case o.output == "yaml" || o.output == "":
-		return nil, fault.Usagef("-o must be wide, json, csv, ansible or a list of columns, not %q", o.output)
+		return o.parseOutputColumns(strings.TrimPrefix(o.outputFormat, "csv="))
+	case o.outputFormat == "yaml" || o.outputFormat == "":
+		return nil, fault.Usagef("-o must be wide, json, csv, ansible or a list of columns, not %q", o.outputFormat)
 	}
 
-	return o.chosenColumns(o.output)
+	return o.parseOutputColumns(o.outputFormat)
 }
 
-// chosenColumns parses a list of columns from -o, and applies --show-labels.
-func (o lsOptions) chosenColumns(list string) ([]column, error) {
+// parseOutputColumns parses a list of columns from -o, and applies --show-labels.
+func (o lsOptions) parseOutputColumns(list string) ([]column, error) {
 	if o.showLabels && !slices.Contains(strings.Split(list, ","), "labels") {
 		list += ",labels"
 	}
@@ -114,13 +116,13 @@ func (o lsOptions) check(c *command.Call) error {
 		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
 	case o.outputSet && c.WantsJSON():
 		return fault.Usagef("cannot use -o with --json or --jsonl")
-	case o.counts && o.showLabels:
+	case o.countBySet && o.showLabels:
 		return fault.Usagef("cannot use --count-by with --show-labels")
-	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
+	case o.countBySet && (o.outputSet || o.watch || o.sortBy != "name"):
 		return fault.Usagef("cannot use --count-by with -o, --sort or --watch")
 	case o.csv() && o.watch:
 		return fault.Usagef("cannot use -o csv with --watch")
-	case o.ansible() && (o.watch || o.sortBy != "name"):
+	case o.wantsAnsibleInventory() && (o.watch || o.sortBy != "name"):
 		return fault.Usagef("cannot use -o ansible with --sort or --watch")
 	}
 
@@ -128,7 +130,7 @@ func (o lsOptions) check(c *command.Call) error {
 }
 
 func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
-	filter, words, err := listFilter(c.Call, opts.releases)
+	filter, words, err := parseListFilter(c.Call, opts.releaseFilters)
 	if err != nil {
 		return err
 	}
@@ -145,7 +147,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	}
 
 	if filter.Releases != "" {
-		if err := requireReleases(ctx, client); err != nil {
+		if err := requireReleaseSupport(ctx, client); err != nil {
 			return err
 		}
 	}
@@ -154,7 +156,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		return err
 	}
 
-	if opts.ansible() && c.Factory.NeedsNameSync(plane) { // an inventory uses the signed names
+	if opts.wantsAnsibleInventory() && c.Factory.NeedsNameSync(plane) { // an inventory uses the signed names
 		c.Factory.SyncNames(plane, nil)
 		if plane, err = c.Factory.Plane(); err != nil {
 			return err
@@ -163,10 +165,10 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 
 	source := sourceOf(client, filter, words)
 	switch {
-	case opts.counts:
+	case opts.countBySet:
 		return printCounts(ctx, c.Call, layout.columns, source)
-	case opts.ansible():
-		return printInventory(ctx, c.Call, plane, source)
+	case opts.wantsAnsibleInventory():
+		return printAnsibleInventory(ctx, c.Call, plane, source)
 	case opts.csv():
 		return printCSV(ctx, c.Call, layout, source)
 	case opts.watch:
@@ -176,16 +178,16 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	names := fanout.NewNameDisputeCheck(plane)
 	defer names.SaveAndPrintDisputes(ctx, c.Call)
 
-	listed := &checkedMachines{machineSource: source, names: names}
+	listed := &nameCheckingSource{machineSource: source, nameCheck: names}
 	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
 		return err
 	}
 
-	return fanout.WarnOfTypos(ctx, c.Call, client, filter, listed.count)
+	return fanout.WarnOfTypos(ctx, c.Call, client, filter, listed.machinesSeen)
 }
 
-// requireReleases returns an error if the plane would show every machine without a version.
-func requireReleases(ctx context.Context, client *planeclient.Client) error {
+// requireReleaseSupport returns an error if the plane would show every machine without a version.
+func requireReleaseSupport(ctx context.Context, client *planeclient.Client) error {
 	version, err := client.Version(ctx)
 	if err == nil && !slices.Contains(version.Features, wire.FeatureReleases) {
 		return tooold.Plane("for releases")
@@ -193,8 +195,8 @@ func requireReleases(ctx context.Context, client *planeclient.Client) error {
 	return err
 }
 
-// listFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
-func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.MachineArgs, error) {
+// parseListFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
+func parseListFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.MachineArgs, error) {
 	f, filterErr := fanout.FilterFromFlags(c)
 	words, wordsErr := fanout.ParseMachineArgs(c.Args)
 	f.Releases = strings.Join(releases, "\n")
@@ -219,7 +221,7 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
 	out := termtable.NewLongList(c, layout.sortedGrid)
-	sorter := &listSorter{key: layout.sortKey, dir: c.Getenv("TMPDIR")}
+	sorter := &listSorter{key: layout.sortKey, tempDir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add
 	if layout.sortKey != nil {
@@ -236,7 +238,7 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 		for i := range page.Machines {
 			m := &page.Machines[i]
 			if refused != nil && m.Presence != wire.Present {
-				noteGateRefusals(c, refused)
+				warnOfGateRefusals(c, refused)
 				refused = nil
 			}
 			if c.JSONLines {
@@ -252,16 +254,16 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 
 	err := source.eachPage(ctx, addPage)
 	if err == nil {
-		err = sorter.each(out.Add)
+		err = sorter.eachSorted(out.Add)
 	}
 
 	return out.Finish(err, "no machines")
 }
 
-// noteGateRefusals reports how many requests the plane has refused because their gate token was wrong. This
+// warnOfGateRefusals reports how many requests the plane has refused because their gate token was wrong. This
 // explains why some running machines may be listed as absent. If all machines are present, those that were refused
 // have already fetched the current token.
-func noteGateRefusals(c *command.Call, g *wire.GateRefused) {
+func warnOfGateRefusals(c *command.Call, g *wire.GateRefused) {
 	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
 		phrase.CountWithNoun(int(g.Requests), "request was", "requests were"), g.Since.Display())
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func TestLongListIsSortedThroughFile(t *testing.T) {
-	s := &listSorter{key: sortKeys["cpus"], dir: t.TempDir()}
+	s := &listSorter{key: sortKeys["cpus"], tempDir: t.TempDir()}
 	defer s.close()
 
 	const n = 100
@@ -27,7 +27,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 	}
 
 	count, last := 0, math.MaxInt
-	err := s.each(func(m *wire.Machine, _ int) error {
+	err := s.eachSorted(func(m *wire.Machine, _ int) error {
 		if m.Capacity.CPUs >= last {
 			t.Errorf("%d follows %d", m.Capacity.CPUs, last)
 		}
@@ -35,9 +35,9 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		return nil
 	})
 
-	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.fileSize == 0 || len(files) > 0 {
+	if files, _ := os.ReadDir(s.tempDir); err != nil || count != n || s.spillFileSize == 0 || len(files) > 0 {
 		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed",
-			err, count, s.fileSize, files)
+			err, count, s.spillFileSize, files)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestWatchAddsNoPlaneToRows(t *testing.T) { // R58
 	layout := listLayout{columns: []column{{name: "fact.job", value: func(*wire.Machine) string { return "fleet ls" }}}}
 	got := clitest.PrintedWithPlane(func(c *command.Call) error {
 		c.Notef("fleet ls")
-		return printChange(c, layout, wire.Machine{})
+		return printChangedMachine(c, layout, wire.Machine{})
 	})
 	if want := "fleet --plane A ls\nfleet ls\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)

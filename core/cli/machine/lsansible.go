@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// printInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.
+// printAnsibleInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.
 // Facts do not, because a machine could then put itself into a group that gets secrets.
-func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, source machineSource) error {
+func printAnsibleInventory(ctx context.Context, c *command.Call, p *localstate.Plane, source machineSource) error {
 	var selector string
 	if filtered, is := source.(filteredMachines); is && p.Team().Mode().HasChain() {
 		selector = filtered.filter.Selector
@@ -36,7 +36,7 @@ func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, s
 	}
 
 	if p.Team().Mode().HasChain() {
-		if err := applyTeamEntries(c, p, list.Machines); err != nil {
+		if err := useSignedNamesAndLabels(c, p, list.Machines); err != nil {
 			return err
 		}
 	}
@@ -44,9 +44,9 @@ func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, s
 	return writeInventory(c, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
 }
 
-// applyTeamEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
+// useSignedNamesAndLabels gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
 // a selector, a machine without any signed label keeps those of the plane.
-func applyTeamEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) error {
+func useSignedNamesAndLabels(c *command.Call, p *localstate.Plane, machines []wire.Machine) error {
 	var disputed, unsigned []string
 	for i := range machines {
 		m := &machines[i]
@@ -87,7 +87,7 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 	namesakes := map[string]int{}
 	for _, m := range machines {
 		namesakes[m.Name]++
-		for _, group := range groupsOf(m) {
+		for _, group := range ansibleGroupsOf(m) {
 			// A group often has the name of its only server. That machine gets the group's plays anyway.
 			taken[group] = taken[group] || group != m.Name
 		}
@@ -104,7 +104,7 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 			host = m.ID
 		}
 		w.Printf("%s ansible_host=%s\n", host, m.ID)
-		for _, group := range groupsOf(m) {
+		for _, group := range ansibleGroupsOf(m) {
 			groups[group] = append(groups[group], host)
 		}
 	}
@@ -119,10 +119,10 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 	return flush()
 }
 
-// groupsOf returns a group for each label. The label group.NAME=yes comes from an inventory, so it also gives the group NAME.
-func groupsOf(m wire.Machine) (groups []string) {
+// ansibleGroupsOf returns a group for each label. The label group.NAME=yes comes from an inventory, so it also gives the group NAME.
+func ansibleGroupsOf(m wire.Machine) (groups []string) {
 	for key, value := range m.Labels {
-		groups = append(groups, groupName(key, value))
+		groups = append(groups, ansibleGroupName(key, value))
 		name, isGroup := strings.CutPrefix(key, "group.")
 		isBuiltIn := slices.Contains([]string{"", "all", "ungrouped", "localhost"}, name)
 		if isGroup && value == "yes" && !isBuiltIn && wire.CheckName(key) == nil {
@@ -132,9 +132,9 @@ func groupsOf(m wire.Machine) (groups []string) {
 	return groups
 }
 
-// groupName returns the name of the group for a label, such as env_prod. Ansible allows only letters, digits and
+// ansibleGroupName returns the name of the group for a label, such as env_prod. Ansible allows only letters, digits and
 // underscores, and no digit at the start.
-func groupName(key, value string) string {
+func ansibleGroupName(key, value string) string {
 	name := strings.Map(func(c rune) rune {
 		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		digit := c >= '0' && c <= '9'

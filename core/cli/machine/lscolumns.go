@@ -34,7 +34,7 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"arch":      func(m *wire.Machine) string { return m.Agent.Arch },
 	"labels":    func(m *wire.Machine) string { return phrase.FormatPairs(m.Labels) },
 	"facts":     func(m *wire.Machine) string { return phrase.FormatPairs(m.Facts) },
-	"releases":  releasePairs,
+	"releases":  formatReleaseVersions,
 	"blockers":  blockerCodes,
 }
 
@@ -48,7 +48,7 @@ func blockerCodes(m *wire.Machine) string {
 	return strings.Join(slices.Compact(codes), ",")
 }
 
-func releasePairs(m *wire.Machine) string {
+func formatReleaseVersions(m *wire.Machine) string {
 	versions := map[string]string{}
 	for _, r := range m.Releases {
 		versions[r.Name] = r.Version
@@ -60,7 +60,7 @@ func releasePairs(m *wire.Machine) string {
 func parseColumns(flag, names string) ([]column, error) {
 	var columns []column
 	for name := range strings.SplitSeq(names, ",") {
-		value := columnValue(name)
+		value := columnValueFunc(name)
 		if value == nil {
 			known := strings.Join(slices.Sorted(maps.Keys(plainColumns)), ", ")
 			return nil, fault.Usagef("%s: unknown column %q", flag, name).WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", known)
@@ -70,8 +70,8 @@ func parseColumns(flag, names string) ([]column, error) {
 	return columns, nil
 }
 
-// columnValue returns the function that computes a column, or nil if there is no such column.
-func columnValue(name string) func(*wire.Machine) string {
+// columnValueFunc returns the function that computes a column, or nil if there is no such column.
+func columnValueFunc(name string) func(*wire.Machine) string {
 	kind, key, _ := strings.Cut(name, ".")
 	switch {
 	case wire.CheckName(key) != nil:
@@ -89,14 +89,14 @@ func columnValue(name string) func(*wire.Machine) string {
 
 func (c column) heading() string { return strings.ToUpper(c.name) }
 
-// cellText makes the value of a column ready for a table.
-func cellText(value string) string { return cmp.Or(phrase.Sanitize(value), "-") }
+// sanitizeOrDash makes the value of a column ready for a table.
+func sanitizeOrDash(value string) string { return cmp.Or(phrase.Sanitize(value), "-") }
 
 // columnTexts returns what a table shows about m in each column.
 func columnTexts(columns []column, m *wire.Machine) []string {
 	texts := make([]string, len(columns))
 	for i, c := range columns {
-		texts[i] = cellText(c.value(m))
+		texts[i] = sanitizeOrDash(c.value(m))
 	}
 	return texts
 }

@@ -92,7 +92,7 @@ func countGrid(columns []column, counts []wire.Count) *termtable.Grid {
 	for _, group := range counts {
 		var texts []string
 		for _, c := range columns {
-			texts = append(texts, cellText(group.Values[c.name]))
+			texts = append(texts, sanitizeOrDash(group.Values[c.name]))
 		}
 		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
 		g.Add(termtable.PlainCells(texts...)...)

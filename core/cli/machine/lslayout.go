@@ -19,12 +19,12 @@ import (
 
 // listLayout holds the sort order and the columns of fleet ls.
 type listLayout struct {
-	sortKey    sortKey // if nil, machines are sorted by name
-	wide       bool
-	showLabels bool                                       // adds the labels to the usual columns, however narrow the terminal is
-	atTerminal bool                                       // adds the releases and the labels to the usual columns
-	columns    []column                                   // if nil, the table has its usual columns
-	links      func() (map[string]localstate.Link, error) // returns the links, keyed by machine ID; loads them once
+	sortKey            sortKey // if nil, machines are sorted by name
+	wide               bool
+	showLabels         bool                                       // adds the labels to the usual columns, however narrow the terminal is
+	atTerminal         bool                                       // adds the releases and the labels to the usual columns
+	columns            []column                                   // if nil, the table has its usual columns
+	loadLinksByMachine func() (map[string]localstate.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
 func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
@@ -32,17 +32,17 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	if err != nil {
 		return listLayout{}, err
 	}
-	if c.Strict && len(columns) == 1 && !opts.counts && !opts.csv() {
+	if c.Strict && len(columns) == 1 && !opts.countBySet && !opts.csv() {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
 
 	layout := listLayout{sortKey: sortKeys[opts.sortBy], wide: opts.wide(), showLabels: opts.showLabels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
-	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
+	layout.loadLinksByMachine = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
 	}
 
-	_, err = layout.links()
+	_, err = layout.loadLinksByMachine()
 	return layout, err
 }
 
@@ -61,7 +61,7 @@ func linksByMachine(c *factory.Call) (map[string]localstate.Link, error) {
 
 // link returns a machine's link, or a zero Link if the machine has none.
 func (l listLayout) link(id string) localstate.Link {
-	links, _ := l.links() // an error matters only for -o wide, where newListLayout has already reported it
+	links, _ := l.loadLinksByMachine() // an error matters only for -o wide, where newListLayout has already reported it
 	return links[id]
 }
 
@@ -106,13 +106,13 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	if l.wide {
 		g.TruncatableColumns = nil
 		g.SplitsWhenWide = true
-		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
+		extend(l.wideColumnValues, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
 	} else if l.showLabels {
 		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.FormatPairs(m.Labels), "-")} }, "LABELS")
 	} else if l.atTerminal {
-		extend(releasesAndLabels, "RELEASES", "LABELS")
+		extend(releaseAndLabelCells, "RELEASES", "LABELS")
 		g.TruncateFirst = []int{len(g.Header) - 1, len(g.Header) - 2}
-		g.OptionalColumns = slices.DeleteFunc([]int{len(g.Header) - 2, slices.Index(g.Header, "OWNER")}, func(column int) bool { return isInformative(g, column) })
+		g.OptionalColumns = slices.DeleteFunc([]int{len(g.Header) - 2, slices.Index(g.Header, "OWNER")}, func(column int) bool { return isColumnWorthShowing(g, column) })
 	}
 
 	if hasDuplicateNames(machines) {
@@ -125,8 +125,8 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	return g
 }
 
-// isInformative reports whether a column has a release, or several owners.
-func isInformative(g *termtable.Grid, column int) bool {
+// isColumnWorthShowing reports whether a column has a release, or several owners.
+func isColumnWorthShowing(g *termtable.Grid, column int) bool {
 	return slices.ContainsFunc(g.Rows, func(row []termtable.Cell) bool {
 		if g.Header[column] == "OWNER" {
 			return row[column].Text != g.Rows[0][column].Text
@@ -135,8 +135,8 @@ func isInformative(g *termtable.Grid, column int) bool {
 	})
 }
 
-func releasesAndLabels(m wire.Machine) []string {
-	return []string{cmp.Or(releasePairs(&m), "-"), cmp.Or(phrase.FormatPairs(m.Labels), "-")}
+func releaseAndLabelCells(m wire.Machine) []string {
+	return []string{cmp.Or(formatReleaseVersions(&m), "-"), cmp.Or(phrase.FormatPairs(m.Labels), "-")}
 }
 
 // machineGrid returns the columns that every table of machines has.
@@ -145,9 +145,9 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 	for _, m := range machines {
 		g.Add(
 			termtable.Cell{Text: phrase.MachineNameOrID(m.Name, m.ID)},
-			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)},
+			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOfState(m.Presence)},
 			termtable.Cell{Text: phrase.AgeFromSeconds(m.LastCheckAgeS)},
-			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
+			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)), Shade: termtable.ShadeOfState(m.Lifecycle.State)},
 			readinessCell(m),
 			termtable.Cell{Text: m.Owner},
 		)
@@ -168,7 +168,7 @@ func readinessCell(m wire.Machine) termtable.Cell {
 	if r.State == wire.Ready && m.Presence == wire.Absent { // an old report must not look green
 		return termtable.Cell{Text: phrase.DescribeReadiness(r)}
 	}
-	return termtable.Cell{Text: phrase.DescribeReadiness(r), Shade: termtable.ShadeOf(r.State)}
+	return termtable.Cell{Text: phrase.DescribeReadiness(r), Shade: termtable.ShadeOfState(r.State)}
 }
 
 // shortIDLength is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
@@ -187,8 +187,8 @@ func hasDuplicateNames(machines []wire.Machine) bool {
 	return false
 }
 
-// wideColumns returns the values that -o wide adds. An unknown value is "-".
-func (l listLayout) wideColumns(m wire.Machine) []string {
+// wideColumnValues returns the values that -o wide adds. An unknown value is "-".
+func (l listLayout) wideColumnValues(m wire.Machine) []string {
 	out := make([]string, 6)
 	if c := m.Capacity; c != nil {
 		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes),

@@ -58,30 +58,30 @@ const (
 // because the numbers change between requests. A long list spills to an unlinked temporary file, and only 24
 // bytes per row stay in memory.
 type listSorter struct {
-	key       sortKey
-	dir       string // directory for the temporary file; "" means the system default
-	rows      []sortedRow
-	file      *os.File     // nil as long as all rows fit in memory
-	fileSize  int64        // the size of the file
-	unwritten bytes.Buffer // the rows that have not been written to the file yet
+	key           sortKey
+	tempDir       string // directory for the temporary file; "" means the system default
+	rowIndex      []sortedRow
+	spillFile     *os.File     // nil as long as all rows fit in memory
+	spillFileSize int64        // the size of the file
+	unspilledJSON bytes.Buffer // the rows that have not been written to the file yet
 }
 
 type sortedRow struct {
-	key        float64
-	start, end int64
+	key                    float64
+	startOffset, endOffset int64
 }
 
 func (s *listSorter) add(m *wire.Machine) error {
-	start := s.fileSize + int64(s.unwritten.Len())
+	start := s.spillFileSize + int64(s.unspilledJSON.Len())
 	if start > maxSortFileSize {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(maxSortFileSize)).
 			WithHint("select fewer machines, for example with --selector")
 	}
 
-	b := m.AppendJSON(s.unwritten.AvailableBuffer())
-	s.rows = append(s.rows, sortedRow{s.key(m), start, start + int64(len(b))})
-	s.unwritten.Write(b)
-	if s.unwritten.Len() < maxSortMemory {
+	b := m.AppendJSON(s.unspilledJSON.AvailableBuffer())
+	s.rowIndex = append(s.rowIndex, sortedRow{s.key(m), start, start + int64(len(b))})
+	s.unspilledJSON.Write(b)
+	if s.unspilledJSON.Len() < maxSortMemory {
 		return nil
 	}
 
@@ -94,30 +94,32 @@ func (s *listSorter) add(m *wire.Machine) error {
 }
 
 func (s *listSorter) spill() (err error) {
-	if s.file == nil {
-		s.file, err = os.CreateTemp(s.dir, "fleet-sort-") // CreateTemp uses mode 0600
+	if s.spillFile == nil {
+		s.spillFile, err = os.CreateTemp(s.tempDir, "fleet-sort-") // CreateTemp uses mode 0600
 		if err != nil {
 			return err
 		}
-		if err := os.Remove(s.file.Name()); err != nil {
+		if err := os.Remove(s.spillFile.Name()); err != nil {
 			return err
 		}
 	}
 
-	n, err := s.unwritten.WriteTo(s.file)
-	s.fileSize += n
+	n, err := s.unspilledJSON.WriteTo(s.spillFile)
+	s.spillFileSize += n
 	return err
 }
 
-// each calls f for every machine, starting with the highest key. Ties keep their original order.
-func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
-	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.key, a.key), cmp.Compare(a.start, b.start)) })
+// eachSorted calls f for every machine, starting with the highest key. Ties keep their original order.
+func (s *listSorter) eachSorted(f func(m *wire.Machine, size int) error) error {
+	slices.SortFunc(s.rowIndex, func(a, b sortedRow) int {
+		return cmp.Or(cmp.Compare(b.key, a.key), cmp.Compare(a.startOffset, b.startOffset))
+	})
 	var m wire.Machine
-	for _, row := range s.rows {
-		b := make([]byte, row.end-row.start)
-		if row.start >= s.fileSize {
-			copy(b, s.unwritten.Bytes()[row.start-s.fileSize:])
-		} else if _, err := s.file.ReadAt(b, row.start); err != nil {
+	for _, row := range s.rowIndex {
+		b := make([]byte, row.endOffset-row.startOffset)
+		if row.startOffset >= s.spillFileSize {
+			copy(b, s.unspilledJSON.Bytes()[row.startOffset-s.spillFileSize:])
+		} else if _, err := s.spillFile.ReadAt(b, row.startOffset); err != nil {
 			return fmt.Errorf("cannot sort the list: %w", err)
 		}
 
@@ -133,7 +135,7 @@ func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
 }
 
 func (s *listSorter) close() {
-	if s.file != nil {
-		s.file.Close()
+	if s.spillFile != nil {
+		s.spillFile.Close()
 	}
 }

@@ -21,12 +21,12 @@ type machineSource interface {
 	eachPage(ctx context.Context, f func(page wire.Machines, memory int) error) error
 }
 
-// sourceOf takes the results of listFilter.
+// sourceOf takes the results of parseListFilter.
 func sourceOf(client *planeclient.Client, filter wire.MachineFilter, words fanout.MachineArgs) machineSource {
 	if words.OnlyPatterns() {
 		return filteredMachines{client: client, filter: filter}
 	}
-	return &namedMachines{client: client, words: words, except: filter.Except}
+	return &namedMachines{client: client, args: words, exceptNames: filter.Except}
 }
 
 // filteredMachines fetches the machines that match the selector flags.
@@ -46,22 +46,22 @@ func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, in
 // namedMachines fetches the machines that are named as arguments.
 type namedMachines struct {
 	client           *planeclient.Client
-	words            fanout.MachineArgs
-	except           string // as in wire.MachineFilter
+	args             fanout.MachineArgs
+	exceptNames      string // as in wire.MachineFilter
 	toleratesMissing bool   // set after the first successful fetch; from then on, a missing machine is not an error
 }
 
 func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
-	if exact := slices.Concat(n.words.ExactNames, n.words.Patterns); len(exact) > 0 || len(n.words.NamesOrPrefixes) == 0 {
-		if list, err = n.fetchExact(ctx, exact); err != nil {
+	if exact := slices.Concat(n.args.ExactNames, n.args.Patterns); len(exact) > 0 || len(n.args.NamesOrPrefixes) == 0 {
+		if list, err = n.fetchByNameOrPattern(ctx, exact); err != nil {
 			return list, err
 		}
 	}
 
 	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
 	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
-	names := n.words.NamesOrPrefixes
-	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
+	names := n.args.NamesOrPrefixes
+	unique, _ := n.client.ResolveMachines(ctx, names[min(1, len(names)):])
 	for i, name := range names {
 		if m, ok := unique[name]; ok && i > 0 && isAcceptableMatch(ctx, name, m) {
 			list.Machines = append(list.Machines, m)
@@ -91,7 +91,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 	}
 
 	n.toleratesMissing = true
-	except := nameset.NewSet(strings.Fields(n.except))
+	except := nameset.NewSet(strings.Fields(n.exceptNames))
 	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })
 	planeclient.SortMachines(list.Machines)
 	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })
@@ -103,8 +103,8 @@ func isAcceptableMatch(ctx context.Context, word string, m wire.Machine) bool {
 	return !lookup.IsExact(ctx) || word == m.Name || word == m.ID
 }
 
-// fetchExact returns the machines of a set. Like a pattern, a range lists the machines that exist.
-func (n *namedMachines) fetchExact(ctx context.Context, words []string) (wire.Machines, error) {
+// fetchByNameOrPattern returns the machines of a set. Like a pattern, a range lists the machines that exist.
+func (n *namedMachines) fetchByNameOrPattern(ctx context.Context, words []string) (wire.Machines, error) {
 	const nobody = "/" // an empty list must not select every machine
 	return n.client.Machines(ctx, wire.MachineFilter{Names: cmp.Or(strings.Join(words, " "), nobody)})
 }
@@ -117,19 +117,19 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 	return f(list, 0) // the whole list is in memory already
 }
 
-// checkedMachines shows each page of a source to a NameCheck.
-type checkedMachines struct {
+// nameCheckingSource shows each page of a source to a NameCheck.
+type nameCheckingSource struct {
 	machineSource
-	names *fanout.NameDisputeCheck
-	count int
+	nameCheck    *fanout.NameDisputeCheck
+	machinesSeen int
 }
 
-func (s *checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+func (s *nameCheckingSource) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
 	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
 		for i := range page.Machines {
-			s.names.CompareWithLinks(&page.Machines[i])
+			s.nameCheck.CompareWithLinks(&page.Machines[i])
 		}
-		s.count += len(page.Machines)
+		s.machinesSeen += len(page.Machines)
 		return f(page, more)
 	})
 }

@@ -16,19 +16,19 @@ import (
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
 // reports this once and tries again.
 func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetch func(context.Context) (wire.Machines, error)) error {
-	draw := changePrinter(c, layout)
+	draw := newChangePrinter(c, layout)
 	if !c.JSONLines && termtable.CanRedraw(c) {
 		draw = func(list []wire.Machine) error { return termtable.Redraw(c, layout.grid(list)) }
 	}
-	return termtable.Watch(ctx, c, fetch, func(list wire.Machines) error {
+	return termtable.PollAndDraw(ctx, c, fetch, func(list wire.Machines) error {
 		layout.sort(list.Machines)
 		return draw(list.Machines)
 	})
 }
 
-// changePrinter returns a function that prints each machine that has changed or left the list. The comparison
+// newChangePrinter returns a function that prints each machine that has changed or left the list. The comparison
 // ignores the time of the last check-in.
-func changePrinter(c *command.Call, layout listLayout) func([]wire.Machine) error {
+func newChangePrinter(c *command.Call, layout listLayout) func([]wire.Machine) error {
 	before := map[string]wire.Machine{}
 	return func(list []wire.Machine) error {
 		now := make(map[string]wire.Machine, len(list))
@@ -50,7 +50,7 @@ func changePrinter(c *command.Call, layout listLayout) func([]wire.Machine) erro
 				continue
 			}
 
-			if err := printChange(c, layout, m); err != nil {
+			if err := printChangedMachine(c, layout, m); err != nil {
 				return err
 			}
 		}
@@ -74,14 +74,14 @@ func changePrinter(c *command.Call, layout listLayout) func([]wire.Machine) erro
 	}
 }
 
-func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
+func printChangedMachine(c *command.Call, layout listLayout, m wire.Machine) error {
 	if c.JSONLines {
 		return c.PrintJSON(phrase.WithMachineRef(m.ID, m.Name, m))
 	}
 
 	fields := []string{phrase.MachineNameOrID(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
-		fields = append(fields, layout.wideColumns(m)...)
+		fields = append(fields, layout.wideColumnValues(m)...)
 	}
 	if layout.columns != nil {
 		fields = columnTexts(layout.columns, &m)

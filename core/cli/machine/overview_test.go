@@ -14,14 +14,14 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 	items := slices.Repeat([]advice.Item{
 		{Problem: "1 silent: box", Steps: []remedy.Step{{Command: "fleet ls"}, {Command: "fleet delete box", Destroys: "its labels"}}},
 	}, 12)
-	lines := itemLines(items, true)
+	lines := adviceLines(items, true)
 	text := strings.Join(lines, "\n")
 	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") ||
 		strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
 		t.Errorf("itemLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
 	}
 
-	if all := itemLines(items, false); len(all) != 3*len(items) {
+	if all := adviceLines(items, false); len(all) != 3*len(items) {
 		t.Errorf("itemLines(items, false): got %v, want three lines for each item", all)
 	}
 }

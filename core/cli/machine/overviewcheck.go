@@ -24,19 +24,19 @@ const (
 
 var checkStatusNames = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
 
-// checkResult is what fleet overview --check reports.
-type checkResult struct {
-	status  int
-	summary string
-	items   []advice.Item // nil if fleet could not look for problems
+// nagiosResult is what fleet overview --check reports.
+type nagiosResult struct {
+	exitCode int
+	summary  string
+	problems []advice.Item // nil if fleet could not look for problems
 }
 
-func runCheck(ctx context.Context, c *factory.Call) error {
+func runNagiosCheck(ctx context.Context, c *factory.Call) error {
 	result, err := checkFleet(ctx, c)
 	if err != nil {
-		result = checkResult{status: checkUnknown, summary: err.Error()}
+		result = nagiosResult{exitCode: checkUnknown, summary: err.Error()}
 		if fault.Of(err).ExitStatus == fault.Unreachable {
-			result.status = checkCritical
+			result.exitCode = checkCritical
 		}
 	}
 
@@ -44,26 +44,26 @@ func runCheck(ctx context.Context, c *factory.Call) error {
 		c.Stdout.Printf("%s\n", line)
 	}
 
-	if result.status == checkOK {
+	if result.exitCode == checkOK {
 		return nil
 	}
 
-	return &command.SilentExit{Status: result.status}
+	return &command.SilentExit{Status: result.exitCode}
 }
 
-func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
+func checkFleet(ctx context.Context, c *factory.Call) (nagiosResult, error) {
 	if c.WantsJSON() { // the exit code of a usage error would mean CRITICAL
-		return checkResult{}, errors.New("--check prints text, so it does not work with --json")
+		return nagiosResult{}, errors.New("--check prints text, so it does not work with --json")
 	}
 
 	plane, client, err := c.Factory.ConnectPlane()
 	if err != nil {
-		return checkResult{}, err
+		return nagiosResult{}, err
 	}
 
 	s := &overviewReader{call: c, plane: plane, client: client, depotTimeout: optionalPartTimeout}
-	if err := s.gather(ctx, false); err != nil {
-		return checkResult{}, err
+	if err := s.gatherFacts(ctx, false); err != nil {
+		return nagiosResult{}, err
 	}
 
 	items := s.Items()
@@ -71,20 +71,20 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	case len(items) > 0:
 		return worstResult(items), nil
 	case s.depotUsageMissing:
-		return checkResult{}, errors.New("the depot has not said how full it is")
+		return nagiosResult{}, errors.New("the depot has not said how full it is")
 	case s.LacksTeam && c.Strict && c.Factory.Identity.HasAutomationToken():
-		return checkResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
+		return nagiosResult{checkOK, "nothing needs attention; a token cannot check the team's members, releases and depot", items}, nil
 	case s.LacksTeam:
-		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
+		return nagiosResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
 	}
 
-	return checkResult{checkOK, "nothing needs attention", items}, nil
+	return nagiosResult{checkOK, "nothing needs attention", items}, nil
 }
 
-func worstResult(items []advice.Item) checkResult {
-	result := checkResult{checkWarning, items[0].Problem, items}
+func worstResult(items []advice.Item) nagiosResult {
+	result := nagiosResult{checkWarning, items[0].Problem, items}
 	if i := slices.IndexFunc(items, func(it advice.Item) bool { return alertkind.ByName(it.Kind).Critical }); i >= 0 {
-		result = checkResult{checkCritical, items[i].Problem, items}
+		result = nagiosResult{checkCritical, items[i].Problem, items}
 	}
 	if len(items) > 1 {
 		result.summary += fmt.Sprintf(" (and %d more)", len(items)-1)
@@ -93,13 +93,13 @@ func worstResult(items []advice.Item) checkResult {
 }
 
 // lines leaves out the steps, because Nagios takes all that follows a "|" for performance data.
-func (r checkResult) lines() []string {
+func (r nagiosResult) lines() []string {
 	plain := strings.NewReplacer("|", "/", "\n", " ").Replace
-	lines := []string{"FLEET " + checkStatusNames[r.status] + " - " + plain(r.summary)}
-	if r.items != nil {
-		lines[0] += fmt.Sprintf(" | problems=%d", len(r.items))
+	lines := []string{"FLEET " + checkStatusNames[r.exitCode] + " - " + plain(r.summary)}
+	if r.problems != nil {
+		lines[0] += fmt.Sprintf(" | problems=%d", len(r.problems))
 	}
-	for _, it := range r.items {
+	for _, it := range r.problems {
 		lines = append(lines, plain(it.Problem))
 	}
 	return lines

@@ -41,11 +41,11 @@ type overviewReader struct {
 	depotUsageMissing bool // the built-in depot has not said how full it is
 }
 
-func (s *overviewReader) teamSession() team.Deps { return factory.TeamDeps(s.call, s.plane, "") }
+func (s *overviewReader) teamDeps() team.Deps { return factory.TeamDeps(s.call, s.plane, "") }
 
-// gather gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
+// gatherFacts gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
-func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
+func (s *overviewReader) gatherFacts(ctx context.Context, isGreeting bool) error {
 	first := ctx
 	if isGreeting {
 		var cancel context.CancelFunc
@@ -64,29 +64,29 @@ func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
 
 	// The parts set different facts, so they can run at the same time.
 	parts, together := errgroup.WithContext(ctx)
-	for _, read := range []func(context.Context){s.readReleases, s.readDepot, s.readSecrets} {
+	for _, read := range []func(context.Context){s.readReleases, s.readDepotUsage, s.readTokensAndRotations} {
 		parts.Go(func() error {
 			read(together)
 			return nil
 		})
 	}
 
-	parts.Go(func() error { return s.readCaller(together) })
+	parts.Go(func() error { return s.readCallerAndClockSkew(together) })
 	parts.Go(func() error { return s.readTeam(together) })
 	if err := parts.Wait(); err != nil {
 		return err
 	}
 	if s.depotUsageMissing {
-		s.recordUnreadPart("how full the depot is")
+		s.warnOfUnreadPart("how full the depot is")
 	}
 
-	s.readImages(ctx)
-	s.readMachines(ctx) // it needs the facts about the team and the images
+	s.readImagesAndApprovals(ctx)
+	s.readProblemMachines(ctx) // it needs the facts about the team and the images
 	s.Now = time.Now()
 	return ctx.Err()
 }
 
-func (s *overviewReader) readCaller(ctx context.Context) error {
+func (s *overviewReader) readCallerAndClockSkew(ctx context.Context) error {
 	me, err := s.client.Whoami(ctx)
 	if err != nil {
 		return err
@@ -100,13 +100,13 @@ func (s *overviewReader) fetchPlaneOverview(ctx context.Context) (err error) {
 	s.Overview, err = s.client.Overview(ctx)
 	if fault.CodeOf(err) == wire.CodeNotFound {
 		s.call.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
-		s.Overview, err = overviewOfList(ctx, s.client)
+		s.Overview, err = overviewFromMachineList(ctx, s.client)
 	}
 	return err
 }
 
-// overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
-func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
+// overviewFromMachineList computes the overview from the machine list, for older planes that have no overview endpoint.
+func overviewFromMachineList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview}
 	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		compat.CountInOverview(&doc, m)
@@ -123,7 +123,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		return nil
 	}
 
-	staleAccess, err := team.FindStaleAccess(ctx, s.teamSession(), s.client)
+	staleAccess, err := team.FindStaleAccess(ctx, s.teamDeps(), s.client)
 	if err != nil {
 		return err
 	}
@@ -160,8 +160,8 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 	return nil
 }
 
-// readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
-func (s *overviewReader) readMachines(ctx context.Context) {
+// readProblemMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
+func (s *overviewReader) readProblemMachines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
@@ -185,27 +185,27 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 		switch {
 		case len(c.FirstMachines) == 0:
 		case c.Kind == wire.ConcernStuck:
-			s.readOrders(ctx, c.FirstMachines[0].ID, "")
+			s.readOpenOrders(ctx, c.FirstMachines[0].ID, "")
 		case c.Kind == wire.ConcernSilent, c.Kind == wire.ConcernDown:
-			s.readOrders(ctx, c.FirstMachines[0].ID, wire.OrderRunning)
+			s.readOpenOrders(ctx, c.FirstMachines[0].ID, wire.OrderRunning)
 		}
 	}
 
-	s.Machines, _ = s.client.Resolve(ctx, words)
+	s.Machines, _ = s.client.ResolveMachines(ctx, words)
 	for _, id := range s.OfflineWithRemovedKey() {
-		s.readOrders(ctx, id, wire.OrderWaiting)
+		s.readOpenOrders(ctx, id, wire.OrderWaiting)
 	}
 }
 
-// readOrders adds a machine's open orders in one state, or with "" in all states.
-func (s *overviewReader) readOrders(ctx context.Context, machine, state string) {
+// readOpenOrders adds a machine's open orders in one state, or with "" in all states.
+func (s *overviewReader) readOpenOrders(ctx context.Context, machine, state string) {
 	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: machine, State: state})
 	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
 	s.OpenOrders[machine] = append(s.OpenOrders[machine], open...)
 }
 
-// readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.
-func (s *overviewReader) readSecrets(ctx context.Context) {
+// readTokensAndRotations reads the tokens that expire and the rotations that wait, as far as the caller may.
+func (s *overviewReader) readTokensAndRotations(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
@@ -222,7 +222,7 @@ func (s *overviewReader) readSecrets(ctx context.Context) {
 	}
 }
 
-func (s *overviewReader) readDepot(ctx context.Context) {
+func (s *overviewReader) readDepotUsage(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotTimeout, depotUsageTimeout))
 	defer cancel()
 	location, _ := s.call.Factory.DepotLocation() // a command that needs the depot reports bad settings
@@ -243,16 +243,16 @@ func (s *overviewReader) readReleases(ctx context.Context) {
 	s.Releases, s.ReleasesErr = releasecmd.ListIfAny(ctx, s.call, s.plane)
 }
 
-func (s *overviewReader) readImages(ctx context.Context) {
+func (s *overviewReader) readImagesAndApprovals(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
 	s.Approvals, _ = s.plane.Admissions().PendingApprovals() // fleet approve reports a damaged record
-	s.WaitingCopies = team.CountImageRequests(ctx, s.teamSession(), s.client)
+	s.WaitingCopies = team.CountImageRequests(ctx, s.teamDeps(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
-		files, err := staleimages.Find(ctx, s.teamSession(), s.client)
+		files, err := staleimages.Find(ctx, s.teamDeps(), s.client)
 		if err != nil && (ctx.Err() != nil || fault.Of(err).ExitStatus == fault.Unreachable) { // not everybody may read them
-			s.recordUnreadPart("which images and admissions are outdated")
+			s.warnOfUnreadPart("which images and admissions are outdated")
 		}
 		s.OutdatedImages = files.Outdated()
 		if len(s.OutdatedImages.Images) > 0 {
@@ -261,8 +261,8 @@ func (s *overviewReader) readImages(ctx context.Context) {
 	}
 }
 
-// recordUnreadPart keeps the overview from claiming more than it has seen.
-func (s *overviewReader) recordUnreadPart(what string) {
+// warnOfUnreadPart keeps the overview from claiming more than it has seen.
+func (s *overviewReader) warnOfUnreadPart(what string) {
 	if !s.call.WantsJSON() {
 		s.call.Notef("fleet: cannot determine %s", what)
 	}

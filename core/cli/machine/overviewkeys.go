@@ -10,15 +10,15 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// recordMachineKeys queues the keys of machines that have used their admissions, because only those keys bring them back after a
+// queueAdmittedKeys queues the keys of machines that have used their admissions, because only those keys bring them back after a
 // restore (R57). fleet signs the queue when the command ends. If the user would notice that, it only suggests the command.
-func (s *overviewReader) recordMachineKeys(ctx context.Context) {
+func (s *overviewReader) queueAdmittedKeys(ctx context.Context) {
 	login := s.plane.Login()
 	if s.Team == nil || len(s.Team.KeyUnrecorded) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
 		return
 	}
 
-	if !s.canSaveSilently() {
+	if !s.canSaveTeamSilently() {
 		var names []string
 		for _, id := range s.Team.KeyUnrecorded {
 			names = append(names, s.Team.NamesByID[id])
@@ -30,7 +30,7 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout) // the next overview continues
 	defer cancel()
 
-	finder := batch.NewFinder(s.plane, s.client, batchcmd.Printer(s.call.Call))
+	finder := batch.NewFinder(s.plane, s.client, batchcmd.NewStderrPrinter(s.call.Call))
 	for _, id := range s.Team.KeyUnrecorded {
 		err := finder.LearnAdmittedKey(ctx, id)
 		if ctx.Err() != nil {
@@ -42,8 +42,8 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 	}
 }
 
-// canSaveSilently reports whether a change reaches the team without a commit or a prompt, and takes no other change with it.
-func (s *overviewReader) canSaveSilently() bool {
+// canSaveTeamSilently reports whether a change reaches the team without a commit or a prompt, and takes no other change with it.
+func (s *overviewReader) canSaveTeamSilently() bool {
 	t := s.Team
 	if !s.plane.Membership().SyncsThroughDepot() || t.SyncErr != nil || t.Forked || t.UnsignedChanges > 0 {
 		return false

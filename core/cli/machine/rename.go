@@ -16,8 +16,8 @@ import (
 )
 
 type renameOptions struct {
-	machine, name string
-	catchUp       *releasecmd.CatchUp
+	machine, newName string
+	catchUp          *releasecmd.CatchUp
 }
 
 func renameCommand(via reach.Reach) *command.Command {
@@ -30,7 +30,7 @@ func renameCommand(via reach.Reach) *command.Command {
 		Flags:      slices.Concat(command.JSONFlags(false), opts.catchUp.Flags()),
 		MinArgs:    2,
 		MaxArgs:    2,
-		Positional: []*string{&opts.machine, &opts.name},
+		Positional: []*string{&opts.machine, &opts.newName},
 		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRename(ctx, c, via, opts) }),
 	}
 }
@@ -39,8 +39,8 @@ func (o renameOptions) check() error {
 	if err := lookup.CheckNameOrID(o.machine); err != nil {
 		return err
 	}
-	if err := wire.CheckName(o.name); err != nil {
-		return fault.Usagef("%q: %s", o.name, err)
+	if err := wire.CheckName(o.newName); err != nil {
+		return fault.Usagef("%q: %s", o.newName, err)
 	}
 	return nil
 }
@@ -59,15 +59,15 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 		return err
 	}
 	former := m.Name
-	m, err = planeops.RenameDevice(ctx, c, plane, client, m, opts.name)
+	m, err = planeops.RenameAndRelabel(ctx, c, plane, client, m, opts.newName)
 	if err != nil {
 		return err
 	}
-	for _, other := range planeops.Namesakes(ctx, client, planeops.KnownLinks(plane), m.ID, m.Name) {
+	for _, other := range planeops.Namesakes(ctx, client, planeops.LinksOrNil(plane), m.ID, m.Name) {
 		c.Notef("fleet: %s", other.Advice())
 	}
-	opts.catchUp.FormerName = former
-	opts.catchUp.Add(m.ID)
+	opts.catchUp.FormerMachineName = former
+	opts.catchUp.AddMachine(m.ID)
 	defer opts.catchUp.QueueOrders(ctx, c, via)
 	return printMachine(c, m)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 type transferOptions struct {
-	to         string
+	newOwner   string
 	keepOrders bool
 }
 
@@ -33,7 +33,7 @@ replaces them with fleet signers. Members can transfer their own machines; opera
 can transfer any machine. The plane cancels the machine's waiting orders, unless you add
 --keep-orders.`,
 		Flags: command.JSONFlags(true).With(
-			command.String(&opts.to, "to", "", "`PERSON` who becomes the owner"),
+			command.String(&opts.newOwner, "to", "", "`PERSON` who becomes the owner"),
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the machines' waiting orders"),
 		).With(transferSpec.Flags()...),
 		MaxArgs: -1,
@@ -43,10 +43,10 @@ can transfer any machine. The plane cancels the machine's waiting orders, unless
 
 func (o transferOptions) check(c *command.Call) error {
 	switch {
-	case o.to == "":
+	case o.newOwner == "":
 		return fault.Usagef("--to is missing").WithHint("usage: %s", c.UsageLine)
-	case wire.CheckName(o.to) != nil:
-		return fault.Usagef("--to %q: %s", phrase.Sanitize(o.to), wire.ErrName)
+	case wire.CheckName(o.newOwner) != nil:
+		return fault.Usagef("--to %q: %s", phrase.Sanitize(o.newOwner), wire.ErrName)
 	}
 	return nil
 }
@@ -64,23 +64,23 @@ func runTransfer(ctx context.Context, c *factory.Call, opts transferOptions) err
 		return err
 	}
 
-	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.PlaneFindFunc(client))
 	if err != nil {
 		return err
 	}
-	links := planeops.KnownLinks(plane)
+	links := planeops.LinksOrNil(plane)
 	return selection.RunEach(ctx, c, machines, func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		return transferOne(ctx, client, links, one, opts)
 	}, nil)
 }
 
 func transferOne(ctx context.Context, client *planeclient.Client, links []localstate.Link, one *fanout.MachineCall, opts transferOptions) (fanout.Outcome, error) {
-	m, err := client.Transfer(ctx, one.ID, wire.TransferRequest{To: opts.to, KeepOrders: opts.keepOrders})
+	m, err := client.TransferMachine(ctx, one.ID, wire.TransferRequest{To: opts.newOwner, KeepOrders: opts.keepOrders})
 	if fault.CodeOf(err) == wire.CodeForbidden {
-		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
+		m, err = acceptIfAlreadyTransferred(ctx, client, one.ID, opts.newOwner, err)
 	}
 	if err != nil {
-		return fanout.Outcome{}, planeops.ExplainUnknownPerson(ctx, client, opts.to, err)
+		return fanout.Outcome{}, planeops.ExplainUnknownPerson(ctx, client, opts.newOwner, err)
 	}
 
 	for _, other := range planeops.Namesakes(ctx, client, links, m.ID, m.Name) {
@@ -89,12 +89,12 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + phrase.Sanitize(m.Owner)
-	return fanout.Outcome{JSONDocument: m, Description: result, PrintText: termtable.ShowResult(one.ID, one.Name, result)}, nil
+	return fanout.Outcome{JSONDocument: m, Description: result, PrintText: termtable.MachineResultPrinter(one.ID, one.Name, result)}, nil
 }
 
-// alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the
+// acceptIfAlreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the
 // command no longer owns the machines that the first run has transferred.
-func alreadyTransferred(ctx context.Context, client *planeclient.Client, id, to string, refusal error) (wire.Machine, error) {
+func acceptIfAlreadyTransferred(ctx context.Context, client *planeclient.Client, id, to string, refusal error) (wire.Machine, error) {
 	m, err := client.Machine(ctx, id)
 	if err != nil || m.Owner != to {
 		return m, refusal

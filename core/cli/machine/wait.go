@@ -18,8 +18,8 @@ import (
 )
 
 type waitOptions struct {
-	state   string
-	timeout time.Duration
+	wantedState string
+	timeout     time.Duration
 }
 
 var waitSpec = fanout.CommandSpec{DryRunVerb: "wait for it", ReadOnly: true, StartsAllAtOnce: true, WaitsForMachines: true}
@@ -36,7 +36,7 @@ are evaluated once, at the start. If --timeout expires first, the exit code is 8
 With --for ready, fleet asks a blocked machine to rerun its probes, provided that you manage
 that machine. After a restart or an update, only the new agent's probe results count.`,
 		Flags: command.JSONFlags(true).With(
-			command.String(&opts.state, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
+			command.String(&opts.wantedState, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
 		).With(waitSpec.Flags()...),
 		MaxArgs: -1,
@@ -55,8 +55,8 @@ var statePredicates = map[string]func(wire.Machine) bool{
 }
 
 func (o waitOptions) check() error {
-	if statePredicates[o.state] == nil {
-		return fault.Usagef("--for must be one of present, ready, stopped, absent, not %q", o.state)
+	if statePredicates[o.wantedState] == nil {
+		return fault.Usagef("--for must be one of present, ready, stopped, absent, not %q", o.wantedState)
 	}
 	return nil
 }
@@ -74,15 +74,15 @@ func runWait(ctx context.Context, c *factory.Call, opts waitOptions) error {
 		return err
 	}
 
-	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(client))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.PlaneFindFunc(client))
 	if err != nil {
 		return err
 	}
 	w := &waiter{
-		opts:       opts,
-		client:     client,
-		fetch:      planeops.NewFetcher(client, selection, machines),
-		probeSlots: make(chan struct{}, maxProbeRequests),
+		opts:         opts,
+		client:       client,
+		fetchMachine: planeops.NewMachineFetcher(client, selection, machines),
+		probeSlots:   make(chan struct{}, maxProbeRequests),
 	}
 	return selection.RunEach(ctx, c, machines, w.waitForOne, nil)
 }
@@ -92,18 +92,18 @@ const maxProbeRequests = 16
 
 // waiter holds the state of a running fleet wait command.
 type waiter struct {
-	opts       waitOptions
-	client     *planeclient.Client
-	fetch      planeops.Fetcher
-	probeSlots chan struct{} // semaphore that limits concurrent requests to maxProbeRequests
+	opts         waitOptions
+	client       *planeclient.Client
+	fetchMachine planeops.MachineFetcher
+	probeSlots   chan struct{} // semaphore that limits concurrent requests to maxProbeRequests
 }
 
 func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 	probed := false
 	poll := func(ctx context.Context) (wire.Machine, error) {
-		m, err := w.fetch(ctx, one.ID)
-		if err == nil && w.opts.state == wire.Ready && !probed {
-			probed = w.probeIfBlocked(ctx, m)
+		m, err := w.fetchMachine(ctx, one.ID)
+		if err == nil && w.opts.wantedState == wire.Ready && !probed {
+			probed = w.requestProbeIfBlocked(ctx, m)
 		}
 		return m, err
 	}
@@ -111,7 +111,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	m, err = planeops.PollUntil(ctx, m, statePredicates[w.opts.state], w.opts.state, w.opts.timeout, poll)
+	m, err = planeops.PollUntil(ctx, m, statePredicates[w.opts.wantedState], w.opts.wantedState, w.opts.timeout, poll)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -125,10 +125,10 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.MachineCall) (fanou
 	return fanout.Outcome{JSONDocument: m, Description: states, PrintText: show}, nil
 }
 
-// probeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the
+// requestProbeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the
 // plane refuses the request, the error is ignored: fleet wait must work with read-only access, and a blocked machine
 // reruns its probes anyway.
-func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
+func (w *waiter) requestProbeIfBlocked(ctx context.Context, m wire.Machine) bool {
 	if m.Readiness.State != wire.Blocked || !slices.Contains(m.Agent.Answers, wire.RequestProbe) {
 		return false
 	}
@@ -137,7 +137,7 @@ func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
 	case <-ctx.Done():
 		return false
 	}
-	_, err := w.client.QueueRequest(ctx, m.ID, wire.RequestProbe)
+	_, err := w.client.QueueMachineRequest(ctx, m.ID, wire.RequestProbe)
 	<-w.probeSlots
 	return !reach.IsAgentUnreachable(err)
 }

@@ -15,23 +15,23 @@ import (
 // attemptFlushDelay is how long a shared mux waits for further attempts before it writes.
 const attemptFlushDelay = 2 * time.Second
 
-// attemptLog stores the result of each connection attempt in the machine's link.
+// connectAttemptLog stores the result of each connection attempt in the machine's link.
 //
 // Every write replaces the whole links file, so the log batches its writes. A private mux writes once, when it exits. A
 // shared mux writes a command's first attempt immediately, and the rest once they stop arriving. Killing the mux loses
 // the unwritten attempts, which is harmless because they are only displayed.
-type attemptLog struct {
+type connectAttemptLog struct {
 	env          *muxEnv
 	isPrivateMux bool
 
-	mu          sync.Mutex
-	lastCommand string                                          // the last command whose first attempt was written
-	pending     map[string]map[string]localstate.ConnectAttempt // by plane and machine
-	timer       *time.Timer
+	mu                   sync.Mutex
+	lastWrittenCommandID string                                          // the last command whose first attempt was written
+	unwrittenByPlane     map[string]map[string]localstate.ConnectAttempt // by plane and machine
+	flushTimer           *time.Timer
 }
 
-// record queues the result of a connection attempt. It skips a success if the stored result is already a success.
-func (l *attemptLog) record(h mux.Hello, err error) {
+// queueAttempt queues the result of a connection attempt. It skips a success if the stored result is already a success.
+func (l *connectAttemptLog) queueAttempt(h mux.Hello, err error) {
 	attempt := localstate.ConnectAttempt{Result: "ok", At: wire.TimeTextOf(time.Now())}
 	switch f := fault.Of(err); {
 	case errors.Is(err, context.Canceled):
@@ -51,39 +51,39 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	_, pending := l.pending[h.PlaneURL][h.MachineID]
+	_, pending := l.unwrittenByPlane[h.PlaneURL][h.MachineID]
 	if !linked || (!pending && link.LastResult == "ok" && attempt.Result == "ok") {
 		return
 	}
-	if l.pending == nil {
-		l.pending = map[string]map[string]localstate.ConnectAttempt{}
+	if l.unwrittenByPlane == nil {
+		l.unwrittenByPlane = map[string]map[string]localstate.ConnectAttempt{}
 	}
-	if l.pending[h.PlaneURL] == nil {
-		l.pending[h.PlaneURL] = map[string]localstate.ConnectAttempt{}
+	if l.unwrittenByPlane[h.PlaneURL] == nil {
+		l.unwrittenByPlane[h.PlaneURL] = map[string]localstate.ConnectAttempt{}
 	}
 
-	l.pending[h.PlaneURL][h.MachineID] = attempt
+	l.unwrittenByPlane[h.PlaneURL][h.MachineID] = attempt
 	switch {
 	case l.isPrivateMux:
-	case h.CommandID != l.lastCommand:
-		l.lastCommand = h.CommandID
-		l.write()
-	case l.timer == nil:
-		l.timer = time.AfterFunc(attemptFlushDelay, l.flush)
+	case h.CommandID != l.lastWrittenCommandID:
+		l.lastWrittenCommandID = h.CommandID
+		l.flushLocked()
+	case l.flushTimer == nil:
+		l.flushTimer = time.AfterFunc(attemptFlushDelay, l.flush)
 	default:
-		l.timer.Reset(attemptFlushDelay)
+		l.flushTimer.Reset(attemptFlushDelay)
 	}
 }
 
 // flush writes the gathered attempts.
-func (l *attemptLog) flush() {
+func (l *connectAttemptLog) flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.write()
+	l.flushLocked()
 }
 
-func (l *attemptLog) write() {
-	for plane, attempts := range l.pending {
+func (l *connectAttemptLog) flushLocked() {
+	for plane, attempts := range l.unwrittenByPlane {
 		p, err := l.env.cachedPlane(plane)
 		if err == nil {
 			err = p.Links().RecordAttempts(context.Background(), attempts) // the write has its own deadline
@@ -92,5 +92,5 @@ func (l *attemptLog) write() {
 			l.env.Notef("%v", err)
 		}
 	}
-	l.pending = nil
+	l.unwrittenByPlane = nil
 }

@@ -42,9 +42,9 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		}
 
 		synctest.Test(t, func(t *testing.T) {
-			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, isPrivateMux: private}
+			log := &connectAttemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, isPrivateMux: private}
 			for _, l := range links {
-				log.record(mux.Hello{PlaneURL: p.URL(), MachineID: l.MachineID, CommandID: "one"}, io.EOF)
+				log.queueAttempt(mux.Hello{PlaneURL: p.URL(), MachineID: l.MachineID, CommandID: "one"}, io.EOF)
 			}
 
 			if got := recorded(); got != atOnce {

@@ -38,7 +38,7 @@ const (
 // autoUpdater updates machines automatically on behalf of the shared server.
 type autoUpdater struct {
 	*muxEnv
-	slots chan struct{}
+	updateSlots chan struct{}
 }
 
 func newAutoUpdater(e *muxEnv) *autoUpdater {
@@ -70,7 +70,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 	for {
 		up := wire.MuxUpdate{From: m.AgentVersion}
 		if when == cmdflags.UpdatesNotice {
-			if a, err := availableArtifact(ctx, u.newComposer(in, m, dirs), m); err == nil {
+			if a, err := newerStockArtifact(ctx, u.newArtifactComposer(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
 				m.ReportProgress(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.AgentVersion, command.Quote(link.MachineName), up.To))
 			}
@@ -78,7 +78,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		}
 
 		attempt := *in
-		attempt.Artifacts = u.newComposer(in, m, dirs)
+		attempt.Artifacts = u.newArtifactComposer(in, m, dirs)
 		doc, err := u.tryUpdate(ctx, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
 			up.To = doc.Artifact.Version
@@ -150,18 +150,18 @@ func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, locals
 	return in, link, nil
 }
 
-// newComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
-func (u *autoUpdater) newComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
-	key := func() (ssh.Signer, func(), error) { return u.touchlessKey(m) }
-	return &addplugins.Composer{StockDirs: dirs, Signers: in.Signers, Catalog: u.Catalog, SigningKey: key, Notef: u.Notef}
+// newArtifactComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
+func (u *autoUpdater) newArtifactComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
+	key := func() (ssh.Signer, func(), error) { return u.loginKeyIfTouchless(m) }
+	return &addplugins.Composer{StockDirs: dirs, Signers: in.Signers, Catalog: u.PluginCatalog, SigningKey: key, Notef: u.Notef}
 }
 
 // manualUpdateHint is the hint if an update needs the user.
 const manualUpdateHint = "run fleet update"
 
-// touchlessKey returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
+// loginKeyIfTouchless returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
-func (u *autoUpdater) touchlessKey(m server.UpdateTarget) (ssh.Signer, func(), error) {
+func (u *autoUpdater) loginKeyIfTouchless(m server.UpdateTarget) (ssh.Signer, func(), error) {
 	plane, err := u.Dirs.OpenPlane(m.Hello.PlaneURL)
 	if err != nil {
 		return nil, nil, err
@@ -189,8 +189,8 @@ func (u *autoUpdater) touchlessKey(m server.UpdateTarget) (ssh.Signer, func(), e
 	return key, release, nil
 }
 
-// availableArtifact returns the artifact that an update would install.
-func availableArtifact(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
+// newerStockArtifact returns the artifact that an update would install.
+func newerStockArtifact(ctx context.Context, artifacts *addplugins.Composer, m server.UpdateTarget) (*artifact.Artifact, error) {
 	facts, err := m.Conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
@@ -206,8 +206,8 @@ func availableArtifact(ctx context.Context, artifacts *addplugins.Composer, m se
 // open during the attempt.
 func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.UpdateTarget, link localstate.Link) (*wire.Install, error) {
 	select {
-	case u.slots <- struct{}{}:
-		defer func() { <-u.slots }()
+	case u.updateSlots <- struct{}{}:
+		defer func() { <-u.updateSlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// joinAtDepot opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
-func joinAtDepot(ctx context.Context, m *wire.RelayPass) (net.Conn, error) {
+// dialRelayAndAwaitMachine opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
+func dialRelayAndAwaitMachine(ctx context.Context, m *wire.RelayPass) (net.Conn, error) {
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(m.Proxy), NoProxy: m.NoProxy}}
 	waiting, err := depot.DialRelay(ctx, m.Place, depot.PartyPerson, route)
 	if err != nil {

@@ -24,27 +24,27 @@ type RunForClient func(ctx context.Context, client reach.MuxClient, p sshconfig.
 
 // commandRunner runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commandRunner struct {
-	runForClient    RunForClient
-	socket          string   // path of the socket on which this process listens
-	processSettings []string // this process's output-related settings; see processSettings()
-	planes          planeclient.Connections
+	runForClient   RunForClient
+	socketPath     string   // path of the socket on which this process listens
+	outputSettings []string // this process's output-related settings; see outputSettings()
+	planeConns     planeclient.TransportPool
 }
 
 func (r *commandRunner) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.processSettings) {
+	if err != nil || clipath.MuxSocket(c.Getenv, filepath.Dir(r.socketPath), self) != r.socketPath || !slices.Equal(outputSettings(c.Environ), r.outputSettings) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(frontend.Stdout), Stderr: c.Writer(frontend.Notice), Getenv: c.Getenv, NotifySignals: c.Notify, Dir: c.WorkDir}
 	std.HasControllingTerminal = func() bool { return c.ClientStreams()&frontend.HasTerminal != 0 }
 	std.RelaysTerminal = c.ClientStreams()&frontend.StdinTerminal != 0
-	return r.runForClient(r.planes.With(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)
+	return r.runForClient(r.planeConns.NewContext(ctx), c, sshconfig.UserEnv{Environ: c.Environ, Dir: c.WorkDir}, c.Args, std)
 }
 
-// processSettings returns the process-wide settings that can affect a command's output: the environment variables that
+// outputSettings returns the process-wide settings that can affect a command's output: the environment variables that
 // libraries read directly, and the modification time of /etc/localtime. The mux runs a command for a client
 // only if these settings are the same for both processes.
-func processSettings(environ []string) (out []string) {
+func outputSettings(environ []string) (out []string) {
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {

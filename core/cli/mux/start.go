@@ -35,5 +35,5 @@ func runStart(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return showMux(c.Call, a.MuxStatus)
+	return printMuxStatus(c.Call, a.MuxStatus)
 }

@@ -29,10 +29,10 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
-	return showMux(c.Call, m)
+	return printMuxStatus(c.Call, m)
 }
 
-func showMux(c *command.Call, m *wire.Mux) error {
+func printMuxStatus(c *command.Call, m *wire.Mux) error {
 	if c.WantsJSON() {
 		return command.PrintJSONList(c, m, m.Connections)
 	}

@@ -19,10 +19,10 @@ import (
 )
 
 type cancelOptions struct {
-	order   string
-	running bool
-	asBatch bool
-	signKey string
+	orderRef    string
+	stopRunning bool
+	asBatch     bool
+	signKeyFile string
 }
 
 func cancelCommand(via reach.Reach) *command.Command {
@@ -52,39 +52,39 @@ In a team, the files are kept for fleet order retry --cancelled until you cancel
 second time. Files from --fetch remain: see fleet order free.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.order},
+		Positional: []*string{&opts.orderRef},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.running, "running", "also stop running orders"),
-			batchFormFlag(&opts.asBatch),
-			keyring.SignKeyFlag(&opts.signKey),
+			command.Bool(&opts.stopRunning, "running", "also stop running orders"),
+			asBatchFlag(&opts.asBatch),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCancel(ctx, c, via, opts) }),
 	}
 }
 
 func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *cancelOptions) error {
-	o, err := batchcmd.Open(c, via, opts.signKey)
+	o, err := batchcmd.Open(c, via, opts.signKeyFile)
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	found, err := o.Find(ctx, opts.order)
+	found, err := o.Find(ctx, opts.orderRef)
 	if err != nil {
 		return err
 	}
 	found.AsBatch = opts.asBatch
 	defer freeCancelledFiles(ctx, o.Batches, found)
-	if found.IsSingleOrder() && !opts.running {
-		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c.Call, o.Batches, b, false) {
+	if found.IsSingleOrder() && !opts.stopRunning {
+		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && markVersionNotGood(ctx, c.Call, o.Batches, b, false) {
 			return printCancellation(c.Call, batch.NewCancellation(found, found), o.Finder)
 		}
-		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
+		return cancelWaitingOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
 
 	var after *batch.FoundOrders
 	confirmed, err := o.CancelWaiting(ctx, found)
 	if err == nil {
-		after, err = o.Find(ctx, opts.order)
+		after, err = o.Find(ctx, opts.orderRef)
 	}
 	if err != nil {
 		if confirmed != nil && c.WantsJSON() { // R59
@@ -94,18 +94,18 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 	}
 
 	after.AsBatch = opts.asBatch
-	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
+	defer notifyCancelledOverSSH(ctx, c, via, o.Finder, after.Orders)
 	if b := found.Batch; b != nil && (!found.IsSingleOrder() || b.Counts.All == 1) {
-		defer cancelVersion(ctx, c.Call, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
+		defer markVersionNotGood(ctx, c.Call, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
 	}
 	cancellation := batch.NewCancellation(found, after)
-	if opts.running && len(cancellation.Claimed) > 0 {
-		err = stopRunning(ctx, c, via, o.Batches, cancellation)
+	if opts.stopRunning && len(cancellation.Claimed) > 0 {
+		err = stopClaimedOrders(ctx, c, via, o.Batches, cancellation)
 	}
 	if printErr := printCancellation(c.Call, cancellation, o.Finder); printErr != nil || err != nil {
 		return cmp.Or(err, printErr)
 	}
-	return cancellation.CheckAllEnded(opts.running)
+	return cancellation.CheckAllEnded(opts.stopRunning)
 }
 
 func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.FoundOrders) {
@@ -117,8 +117,8 @@ func freeCancelledFiles(ctx context.Context, client *batch.Client, found *batch.
 	}
 }
 
-// cancelVersion signs that the version which a batch has published is not good: see release.Snapshot.StoreCancelVerdict.
-func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
+// markVersionNotGood signs that the version which a batch has published is not good: see release.Snapshot.StoreCancelVerdict.
+func markVersionNotGood(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
 	if b.About == nil || b.About.Release == nil || b.About.Release.IsRemoval() || b.About.CatchesUp {
 		return false
 	}
@@ -143,8 +143,8 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 	return signed
 }
 
-// cancelOrder cancels a single order that waits.
-func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
+// cancelWaitingOrder cancels a single order that waits.
+func cancelWaitingOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
 	name := phrase.QualifiedOrderID(o)
 	stop := remedy.Remove("to stop it", "order", "cancel", "--running", name).
 		Destroying("the order's unfinished work")
@@ -159,7 +159,7 @@ func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *
 	if err != nil {
 		return err
 	}
-	defer cancelOverSSH(ctx, c, via, finder, []wire.OrderRecord{cancelled})
+	defer notifyCancelledOverSSH(ctx, c, via, finder, []wire.OrderRecord{cancelled})
 
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
@@ -175,7 +175,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	for _, o := range s.Claimed {
 		latest[o.Machine] = o
 		if err := s.StopErrByMachine[o.Machine]; err != nil && s.StopFailed(o) {
-			follow.NoteFailure(c, phrase.MachineNameOrID(o.MachineName, o.Machine), err)
+			follow.PrintFailure(c, phrase.MachineNameOrID(o.MachineName, o.Machine), err)
 		}
 	}
 

@@ -24,8 +24,8 @@ import (
 // SIGTERM and SIGKILL.
 const stopTimeout = 20 * time.Second
 
-// stopRunning sends a stop for each claimed order, and waits briefly for the machines.
-func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
+// stopClaimedOrders sends a stop for each claimed order, and waits briefly for the machines.
+func stopClaimedOrders(ctx context.Context, c *factory.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
 	stopping, err := client.SendStops(ctx, s)
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 
 	timeoutCtx, cancel := context.WithTimeout(ctx, stopTimeout)
 	var waking sync.WaitGroup
-	waking.Go(func() { wakeAll(timeoutCtx, c, via, stopping) })
+	waking.Go(func() { wakeAgentsOverSSH(timeoutCtx, c, via, stopping) })
 	follower := follow.New(c.Call, client.Results, s.Claimed)
 	err = follower.PollUntil(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.StopFailed(o) }, nil)
 	timedOut := timeoutCtx.Err() != nil
@@ -48,9 +48,9 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	return err
 }
 
-// wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check-in.
-func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []lookup.Machine) {
-	links := follow.NewLinks(via)
+// wakeAgentsOverSSH tells the agents that SSH reaches to fetch their stops now. The others get them after their next check-in.
+func wakeAgentsOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, machines []lookup.Machine) {
+	links := follow.NewSSHAccess(via)
 	defer links.Close()
 
 	var group errgroup.Group
@@ -58,7 +58,7 @@ func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []l
 	for _, m := range machines {
 		if links.Reaches(m) && ctx.Err() == nil {
 			group.Go(func() error {
-				links.PickUp(ctx, fanout.NewMachineCall(c, m), "")
+				links.RequestPickUp(ctx, fanout.NewMachineCall(c, m), "")
 				return nil
 			})
 		}
@@ -67,12 +67,12 @@ func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []l
 	group.Wait()
 }
 
-// cancelTimeout limits cancelOverSSH, because the machines of waiting orders are often asleep.
+// cancelTimeout limits notifyCancelledOverSSH, because the machines of waiting orders are often asleep.
 const cancelTimeout = 20 * time.Second
 
-// cancelOverSSH tells the machines that SSH reaches of their cancelled orders. A cancel is otherwise only a note at the
+// notifyCancelledOverSSH tells the machines that SSH reaches of their cancelled orders. A cancel is otherwise only a note at the
 // plane, which could still deliver the order (R48). A machine that cannot be told is no error.
-func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
+func notifyCancelledOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
 	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
 	machines, err := finder.Machines(orders)
 	if err != nil {
@@ -83,7 +83,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
 
-	links := follow.NewLinks(via)
+	links := follow.NewSSHAccess(via)
 	defer links.Close()
 
 	var group errgroup.Group
@@ -94,7 +94,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 			continue
 		}
 		group.Go(func() error {
-			if err := links.Cancel(ctx, fanout.NewMachineCall(c, m), orders[i].ID); err != nil {
+			if err := links.PreventOrderStart(ctx, fanout.NewMachineCall(c, m), orders[i].ID); err != nil {
 				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.DisplayName(), err)
 				return nil
 			}

@@ -12,48 +12,48 @@ import (
 
 // A retry runs the scripts that were signed. These hints are for the person who has changed a script instead.
 
-// adviseCorrectedRun prints the typed fleet run again, for the machines that are left.
-func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, batch string) {
+// printRerunForRemaining prints the typed fleet run again, for the machines that are left.
+func printRerunForRemaining(c *command.Call, selection *fanout.Selection, report *fanout.Reporter, batch string) {
 	isScript := func(f command.TypedFlag) bool { return slices.Contains([]string{"script", "verify", "undo"}, f.Name) }
-	left := remainingMachines(c, report)
+	left := unfinishedMachinesIfFailed(c, report)
 	if len(left) == 0 || !slices.ContainsFunc(c.TypedFlags(), isScript) {
 		return
 	}
 
 	changes := []command.RerunChange{command.WithFlagValue("id", wire.NextCorrectionID(batch))}
-	if cancel := cancelFirstHint(report, batch); cancel != "" {
+	if cancel := cancelCommandPrefix(report, batch); cancel != "" {
 		changes = append(changes, command.WithShellPrefix(strings.TrimSpace(cancel)))
 	}
 	line := selection.RerunCommandFor(c, left, changes...)
 	if line == "" {
-		adviseCorrection(c, report, batch)
+		printGenericRerunHint(c, report, batch)
 		return
 	}
 
 	c.Notef("if you change a script: %s", line)
 }
 
-// adviseCorrection is for a command that does not know the command line of the batch.
-func adviseCorrection(c *command.Call, report *fanout.Reporter, batch string) {
-	left := remainingMachines(c, report)
+// printGenericRerunHint is for a command that does not know the command line of the batch.
+func printGenericRerunHint(c *command.Call, report *fanout.Reporter, batch string) {
+	left := unfinishedMachinesIfFailed(c, report)
 	if len(left) == 0 {
 		return
 	}
 	id := batch[strings.LastIndex(batch, ":")+1:] // without the submitter
 	start := command.Quote("fleet", "run", strings.Join(nameset.FoldIntoRanges(left), ","), "--id", wire.NextCorrectionID(id))
-	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelFirstHint(report, batch), start)
+	c.Notef("if you change the command or a script, run this with all the other original flags and arguments: %s%s", cancelCommandPrefix(report, batch), start)
 }
 
-// cancelFirstHint keeps the old script from the machines that still wait.
-func cancelFirstHint(report *fanout.Reporter, batch string) string {
+// cancelCommandPrefix keeps the old script from the machines that still wait.
+func cancelCommandPrefix(report *fanout.Reporter, batch string) string {
 	if len(report.Unsuccessful().WaitingWithReasons) == 0 {
 		return ""
 	}
 	return command.Quote("fleet", "order", "cancel", batch) + " && "
 }
 
-// remainingMachines returns nil unless a machine has failed, and a person reads the output.
-func remainingMachines(c *command.Call, report *fanout.Reporter) []string {
+// unfinishedMachinesIfFailed returns nil unless a machine has failed, and a person reads the output.
+func unfinishedMachinesIfFailed(c *command.Call, report *fanout.Reporter) []string {
 	left := report.Unsuccessful()
 	if len(left.Failed) == 0 || c.WantsJSON() || c.Context().Err() != nil {
 		return nil

@@ -18,21 +18,21 @@ import (
 
 // outputReader gets output for fleet order output.
 type outputReader struct {
-	groupsOutput bool // print each different output of a batch once
-	via          reach.Reach
-	depot        *localstate.Depot // nil if the person has not chosen one
+	groupIdenticalOutput bool // print each different output of a batch once
+	via                  reach.Reach
+	depot                *localstate.Depot // nil if the person has not chosen one
 }
 
-func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
-	links := follow.NewLinks(r.via)
-	links.Depot = follow.NewDepot(r.depot, finder)
-	links.IsOnlySource = r.depot == nil
-	return follow.Outputs{Plane: finder.Results, Links: links, Depot: links.Depot}
+func (r outputReader) newOutputSource(finder *batch.Finder) follow.SSHOrDepotOutput {
+	links := follow.NewSSHAccess(r.via)
+	links.Depot = follow.NewDepotReader(r.depot, finder)
+	links.IsOnlyOutputSource = r.depot == nil
+	return follow.SSHOrDepotOutput{Plane: finder.Results, Links: links, Depot: links.Depot}
 }
 
-// printWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
+// tryPrintWithDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
 // Otherwise it has printed no output, and the caller tries SSH with the full timeout.
-func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
+func (r outputReader) tryPrintWithDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}
@@ -42,7 +42,7 @@ func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finde
 		return true, err
 	}
 
-	outputs := r.outputs(finder)
+	outputs := r.newOutputSource(finder)
 	defer outputs.Links.Close()
 
 	if !outputs.Depot.Reaches(machines[0]) {
@@ -54,12 +54,12 @@ func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finde
 
 	one := fanout.NewMachineCall(c, machines[0])
 	printed := false
-	one.RawOut = usageTrackingWriter{one.RawOut, &printed}
-	one.RawErr = usageTrackingWriter{one.RawErr, &printed}
+	one.RawOut = writeDetector{one.RawOut, &printed}
+	one.RawErr = writeDetector{one.RawErr, &printed}
 
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
-	if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && needsWholeOutput(c.Call) {
-		return true, gapsError()
+	if err == nil && one.LostOutputBytes > 0 && !one.StdoutComplete && outputGapIsError(c.Call) {
+		return true, incompleteOutputError()
 	}
 
 	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
@@ -67,18 +67,18 @@ func (r outputReader) printWithDepot(ctx context.Context, c *factory.Call, finde
 		return true, err
 	}
 
-	follow.NoteFailure(c.Call, one.DisplayName(), err)
+	follow.PrintFailure(c.Call, one.DisplayName(), err)
 	c.Notef("fleet: retrying over SSH")
 	return false, nil
 }
 
-// usageTrackingWriter is a writer that records whether it was used.
-type usageTrackingWriter struct {
+// writeDetector is a writer that records whether it was used.
+type writeDetector struct {
 	io.Writer
 	wasWritten *bool
 }
 
-func (n usageTrackingWriter) Write(p []byte) (int, error) {
+func (n writeDetector) Write(p []byte) (int, error) {
 	*n.wasWritten = true
 	return n.Writer.Write(p)
 }

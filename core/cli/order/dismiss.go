@@ -54,7 +54,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 
 	sum := wire.Dismissed{Schema: wire.SchemaDismissed}
 	for i, d := range dismissals {
-		did, err := finder.Client.DismissOrders(ctx, d)
+		did, err := finder.Client.DismissFailedOrders(ctx, d)
 		if err != nil && i > 0 && c.WantsJSON() {
 			return cmp.Or(err, c.PrintJSON(sum))
 		}

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// offerToFollow warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
+// offerToFollowDuplicate warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
-func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
+func (opts *runOptions) offerToFollowDuplicate(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
 	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.Name)
 	if opts.yes || c.PromptsDisabled() || c.WantsJSON() {
 		return true, nil
@@ -37,8 +37,8 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 	if !follow {
 		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithSteps(remedy.Fix("to start a second batch anyway, add --yes"))
 	}
-	if len(opts.fetch) > 0 {
-		defer noteFetch(ctx, c.Call, client, duplicate.Name)
+	if len(opts.fetchPaths) > 0 {
+		defer printSaveFetchedHint(ctx, c.Call, client, duplicate.Name)
 	}
 
 	if opts.detach || (opts.submitOnly && !opts.wait) {
@@ -46,6 +46,6 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return false, err
 	}
 
-	wait := waitOptions{order: duplicate.Name}
+	wait := waitOptions{orderRef: duplicate.Name}
 	return false, wait.run(ctx, c)
 }

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// eachHelp explains the flags of eachOptions in FilesTopic.
+// eachHelp explains the flags of perMachineFileOptions in FilesTopic.
 const eachHelp = `--each DIR sends each machine only its own per-machine file, DIR/NAME, which appears at the path
 $FLEET_EACH. It can be a file or a directory of up to 127 KiB, and does not require a depot.
 fleet reports machines that have no such file, and sends them no order. It also skips machines
@@ -18,24 +18,24 @@ that have not joined yet, unless you add --with-each, and machines with the labe
 DIR/KEY=VALUE applies to all machines with that signed label. A machine's own file takes
 precedence, and two matching labels are an error.`
 
-// eachOptions holds the flags for what differs between machines.
-type eachOptions struct {
-	dir      string
-	dirSet   bool
-	withEach bool
+// perMachineFileOptions holds the flags for what differs between machines.
+type perMachineFileOptions struct {
+	dir               string
+	dirSet            bool
+	sendToUnconfirmed bool
 }
 
-func (o *eachOptions) flags() command.Flags {
+func (o *perMachineFileOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.dir, "each", "",
 			"send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").TrackSet(&o.dirSet),
-		batchcmd.WithEachFlag(&o.withEach),
+		batchcmd.WithEachFlag(&o.sendToUnconfirmed),
 	}
 }
 
-// addTo needs the job's files.
-func (o *eachOptions) addTo(job *batch.Job) (err error) {
-	job.WithEach = o.withEach
+// addToJob needs the job's files.
+func (o *perMachineFileOptions) addToJob(job *batch.Job) (err error) {
+	job.WithEach = o.sendToUnconfirmed
 	if !o.dirSet {
 		return nil
 	}
@@ -63,10 +63,10 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 
 // addToRetry gives the jobs of a retry their entries. The record of a batch has no path, so that a colleague's record
 // cannot make this computer send its files.
-func (o *eachOptions) addToRetry(jobs []batch.Job) error {
+func (o *perMachineFileOptions) addToRetry(jobs []batch.Job) error {
 	for i := range jobs {
 		job := &jobs[i]
-		job.WithEach = o.withEach
+		job.WithEach = o.sendToUnconfirmed
 		switch name := job.Work.Each; {
 		case job.Work.Release != nil:
 			return fault.New(fault.Refused, "release_unknown",

@@ -38,12 +38,12 @@ func (d *fetchDestination) flag() command.Flag {
 	return command.String(&d.dir, "to", "", "save the files from --fetch in `DIR`/MACHINE").TrackSetOnCommandLine(&d.onCommandLine)
 }
 
-func (opts *runOptions) checkDestination(c *command.Call) error {
+func (opts *runOptions) checkFetchDestination(c *command.Call) error {
 	switch {
-	case !opts.to.onCommandLine:
-	case opts.to.dir == "":
+	case !opts.fetchDest.onCommandLine:
+	case opts.fetchDest.dir == "":
 		return fault.Usagef("--to needs a directory")
-	case len(opts.fetch) == 0:
+	case len(opts.fetchPaths) == 0:
 		return fault.Usagef("--to needs --fetch")
 	case opts.detach || opts.release.set || c.WantsJSON():
 		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").
@@ -52,10 +52,10 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	return nil
 }
 
-// storeAfterRun stores the files of the orders that have run. "runErr" is the result of following the batch. A failure of
+// saveFetchedAfterRun stores the files of the orders that have run. "runErr" is the result of following the batch. A failure of
 // the batch counts more than a failure to store its files.
-func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string, runErr error) error {
-	someWait, err := storeEndedOrders(ctx, c, client, id, targets, dir)
+func saveFetchedAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string, runErr error) error {
+	someWait, err := saveFetchedOfEnded(ctx, c, client, id, targets, dir)
 	if someWait || err != nil {
 		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
@@ -73,7 +73,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 	return runErr
 }
 
-func storeEndedOrders(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string) (someWait bool, _ error) {
+func saveFetchedOfEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string) (someWait bool, _ error) {
 	found, err := client.Find(ctx, id)
 	if err != nil {
 		return false, err
@@ -88,7 +88,7 @@ func storeEndedOrders(ctx context.Context, c *command.Call, client *batchcmd.Cli
 
 	aside := *c
 	aside.Stdout = c.Stderr // stdout has only the output of the command
-	return someWait, storeOrders(ctx, factory.CallOf(&aside), client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
+	return someWait, saveFetchedOfOrders(ctx, factory.CallOf(&aside), client.Finder, follow.NewDepotReader(client.Depot, client.Finder), ended, dir)
 }
 
 // ordersOfTargets keeps the orders for the machines of this run. A repeated batch also has orders for machines that were
@@ -101,8 +101,8 @@ func ordersOfTargets(orders []wire.OrderRecord, targets []batch.Target) []wire.O
 	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return !isTarget[o.Machine] })
 }
 
-// storeFetched runs fleet order output --to.
-func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, dir string) error {
+// saveFetchedFiles runs fleet order output --to.
+func (r outputReader) saveFetchedFiles(ctx context.Context, c *factory.Call, word, dir string) error {
 	if r.depot == nil {
 		return fault.New(fault.Refused, "no_depot", "--to requires the depot that the order uploaded its files to").WithSteps(remedy.Inspect("", "help", "depot"))
 	}
@@ -122,11 +122,11 @@ func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, d
 		return err
 	}
 
-	return storeOrders(ctx, c, finder, follow.NewDepot(r.depot, finder), started, dir)
+	return saveFetchedOfOrders(ctx, c, finder, follow.NewDepotReader(r.depot, finder), started, dir)
 }
 
-// storeOrders adds the fetched files of each order to its machine's directory below dir.
-func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, source *follow.Depot, started []wire.OrderRecord, dir string) error {
+// saveFetchedOfOrders adds the fetched files of each order to its machine's directory below dir.
+func saveFetchedOfOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, source *follow.DepotReader, started []wire.OrderRecord, dir string) error {
 	machines, err := finder.Machines(started)
 	if err != nil {
 		return err
@@ -149,24 +149,24 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		turns <- struct{}{}
 		defer func() { <-turns }()
 		name := one.Name
-		if namesakes[name] > 1 || !isPlainName(name) {
+		if namesakes[name] > 1 || !isSafeDirName(name) {
 			name = one.ID
 		}
-		if !isPlainName(name) {
+		if !isSafeDirName(name) {
 			return fanout.Outcome{}, errors.New("the plane sent an invalid machine ID")
 		}
-		description, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
+		description, err := unpackFetchedArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
 		return fanout.Outcome{Description: description}, localstate.WrapDepotError(err)
 	}
 
 	return fanout.CommandSpec{SummaryPrefix: "storing the files"}.NewListSelection().RunEach(ctx, c, machines, storeOne, nil)
 }
 
-// isPlainName reports whether a text from the plane can name a directory.
-func isPlainName(name string) bool { return wire.IsOrderID(name) }
+// isSafeDirName reports whether a text from the plane can name a directory.
+func isSafeDirName(name string) bool { return wire.IsOrderID(name) }
 
-// storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
-func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.MachineCall, order, dir string) (description string, err error) {
+// unpackFetchedArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
+func unpackFetchedArchive(ctx context.Context, source *follow.DepotReader, one *fanout.MachineCall, order, dir string) (description string, err error) {
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files: this workstation does not have the machine's encryption key").
 			WithSteps(
@@ -205,7 +205,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.Machine
 		return "", fmt.Errorf("the machine could not pack any files: %s", failed)
 	}
 
-	differing, err := mergeTree(unfinished, dir)
+	differing, err := moveWithoutOverwriting(unfinished, dir)
 	if err != nil {
 		return "", err
 	}

@@ -20,29 +20,29 @@ import (
 
 // orderOptions holds the flags that fleet run and fleet order submit share.
 type orderOptions struct {
-	id, replaces       string
-	idSet, replacesSet bool
-	script             string
-	scriptSet          bool
-	files, fetch       []string
-	each               eachOptions
-	alone, repair      bool
-	workDir            reach.WorkDirFlags
-	values             valueOptions
-	timeout            time.Duration
-	timeoutSet         bool
-	window             orderspec.Window
-	pacing             batchcmd.Pacing
-	phases             phaseOptions
-	signKey            string
+	batchID, replacesKey    string
+	batchIDSet, replacesSet bool
+	scriptFile              string
+	scriptSet               bool
+	sendPaths, fetchPaths   []string
+	perMachineFiles         perMachineFileOptions
+	alone, repair           bool
+	workDir                 reach.WorkDirFlags
+	envAndInput             envAndInputOptions
+	commandTimeout          time.Duration
+	timeoutSet              bool
+	window                  orderspec.Window
+	pacing                  batchcmd.PacingOptions
+	phases                  phaseOptions
+	signKeyFile             string
 }
 
 func (o *orderOptions) scriptFlag() command.Flag {
-	return command.String(&o.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").TrackSet(&o.scriptSet)
+	return command.String(&o.scriptFile, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").TrackSet(&o.scriptSet)
 }
 
 func (o *orderOptions) fetchFlag() command.Flag {
-	return command.Strings(&o.fetch, "fetch", "fetch `PATH` after the command, if any; save it with --to on fleet run or order output")
+	return command.Strings(&o.fetchPaths, "fetch", "fetch `PATH` after the command, if any; save it with --to on fleet run or order output")
 }
 
 // flags returns the flags. "timeout" is the default time limit.
@@ -50,42 +50,42 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 	return slices.Concat(
 		command.Flags{
 			o.scriptFlag(),
-			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").TrackSet(&o.idSet),
-			keyring.SignKeyFlag(&o.signKey),
+			command.String(&o.batchID, "id", "", "`ID` of the batch (default: a random one)").TrackSet(&o.batchIDSet),
+			keyring.SignKeyFlag(&o.signKeyFile),
 		},
 		command.Flags{
-			command.Strings(&o.files, "file", "send the local file or directory `PATH` to the machine through the depot"),
+			command.Strings(&o.sendPaths, "file", "send the local file or directory `PATH` to the machine through the depot"),
 			o.fetchFlag(),
-		}.With(o.each.flags()...).InHelpSection("files"),
+		}.With(o.perMachineFiles.flags()...).InHelpSection("files"),
 		o.phases.flags().InHelpSection("verification"),
 		o.pacing.Flags().InHelpSection("pacing"),
 		batchcmd.WindowFlags(&o.window).With(
-			command.String(&o.replaces, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").TrackSet(&o.replacesSet),
+			command.String(&o.replacesKey, "replaces", "", "cancel waiting orders that were submitted with the same --replaces `KEY`").TrackSet(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only when nothing else is running on the machine"),
 			command.Bool(&o.repair, "repair", "start even while hung or --alone orders are running, or disk or memory is low"),
 		).InHelpSection("scheduling"),
-		slices.Concat(o.workDir.Flags(), o.values.flags()).With(
-			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).TrackSet(&o.timeoutSet),
+		slices.Concat(o.workDir.Flags(), o.envAndInput.flags()).With(
+			command.Duration(&o.commandTimeout, "timeout", timeout, timeoutUsage).TrackSet(&o.timeoutSet),
 		).InHelpSection("the command"),
 	)
 }
 
 func (o *orderOptions) check() error {
 	switch {
-	case o.idSet && !wire.IsOrderID(o.id):
-		return fault.Usagef("--id %q: %s", o.id, batch.IDFormatHelp)
-	case o.replacesSet && !wire.IsOrderID(o.replaces):
-		return fault.Usagef("--replaces %q: %s", o.replaces, batch.IDFormatHelp)
-	case o.scriptSet && o.script == "":
+	case o.batchIDSet && !wire.IsOrderID(o.batchID):
+		return fault.Usagef("--id %q: %s", o.batchID, batch.IDFormatHelp)
+	case o.replacesSet && !wire.IsOrderID(o.replacesKey):
+		return fault.Usagef("--replaces %q: %s", o.replacesKey, batch.IDFormatHelp)
+	case o.scriptSet && o.scriptFile == "":
 		return fault.Usagef("--script is empty")
-	case o.script == "-" && (o.values.input.Send || o.values.variables.ReadsStdin()):
+	case o.scriptFile == "-" && (o.envAndInput.input.Send || o.envAndInput.variables.ReadsStdin()):
 		return fault.Usagef("cannot use --script - with -i or --env-file -, because they all read standard input")
-	case o.timeout > 0 && o.timeout < time.Second:
+	case o.commandTimeout > 0 && o.commandTimeout < time.Second:
 		return fault.Usagef("--timeout must be at least 1s")
-	case slices.Contains(o.files, "") || slices.Contains(o.fetch, ""):
+	case slices.Contains(o.sendPaths, "") || slices.Contains(o.fetchPaths, ""):
 		return fault.Usagef("--file and --fetch need a path")
-	case len(o.fetch) > wire.MaxOrderFetch:
-		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetch), wire.MaxOrderFetch)
+	case len(o.fetchPaths) > wire.MaxOrderFetch:
+		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetchPaths), wire.MaxOrderFetch)
 	case o.repair && o.alone:
 		return fault.Usagef("cannot use --repair with --alone")
 	}
@@ -105,10 +105,10 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	job := batch.Job{Work: orderspec.Work{
 		Workspace: o.workDir.Workspace,
 		Dir:       o.workDir.Dir,
-		Replaces:  o.replaces,
+		Replaces:  o.replacesKey,
 		Alone:     o.alone,
 		Repair:    o.repair,
-		TimeoutS:  wholeSeconds(o.timeout),
+		TimeoutS:  ceilSeconds(o.commandTimeout),
 	}}
 
 	job.ExpiryChosen = o.window.ExpiresSet
@@ -118,18 +118,18 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 		return job, err
 	}
 
-	if err := o.addPaths(&job); err != nil {
+	if err := o.addFileAndFetchPaths(&job); err != nil {
 		return job, err
 	}
-	if err := o.each.addTo(&job); err != nil {
+	if err := o.perMachineFiles.addToJob(&job); err != nil {
 		return job, err
 	}
 
 	if o.scriptSet {
-		if job.Work.Script, err = scriptfile.Read(c, o.script); err != nil {
+		if job.Work.Script, err = scriptfile.Read(c, o.scriptFile); err != nil {
 			return job, err
 		}
-		job.Work.Argv = []wire.Exact{scriptfile.DisplayName(o.script)}
+		job.Work.Argv = []wire.Exact{scriptfile.DisplayName(o.scriptFile)}
 	}
 
 	for _, word := range c.RemoteCommand {
@@ -139,21 +139,21 @@ func (o *orderOptions) buildJob(c *command.Call, now time.Time) (batch.Job, erro
 	if len(job.Work.Argv) == 0 {
 		job.Work.Argv = []wire.Exact{orderformat.NoCommand}
 	}
-	if job.Values, err = o.values.read(c); err != nil {
+	if job.Values, err = o.envAndInput.read(c); err != nil {
 		return job, err
 	}
-	if !o.scriptSet && len(c.RemoteCommand) > 0 && isForeignScript(c.RemoteCommand, job.Values.Input) {
-		noteForeignScript(c)
+	if !o.scriptSet && len(c.RemoteCommand) > 0 && isWindowsShellScript(c.RemoteCommand, job.Values.Input) {
+		warnOfWindowsScript(c)
 	}
 
-	err = o.phases.addTo(c, &job.Work, job.Values.Input)
+	err = o.phases.addToWork(c, &job.Work, job.Values.Input)
 	return job, err
 }
 
-// addPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
-func (o *orderOptions) addPaths(job *batch.Job) error {
+// addFileAndFetchPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
+func (o *orderOptions) addFileAndFetchPaths(job *batch.Job) error {
 	var paths []string
-	for _, path := range o.files {
+	for _, path := range o.sendPaths {
 		whole, err := filepath.Abs(path)
 		if err == nil {
 			_, err = os.Stat(path)
@@ -165,19 +165,19 @@ func (o *orderOptions) addPaths(job *batch.Job) error {
 	}
 
 	job.AttachFiles(batch.NewLocalFiles(paths...))
-	for _, path := range o.fetch {
+	for _, path := range o.fetchPaths {
 		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
 	}
 
 	return nil
 }
 
-// firstBatchOnlyFlag returns the first given flag that a plane without batches cannot serve, or "".
-func (o *orderOptions) firstBatchOnlyFlag() string {
+// firstFlagNeedingBatches returns the first given flag that a plane without batches cannot serve, or "".
+func (o *orderOptions) firstFlagNeedingBatches() string {
 	switch {
 	case o.scriptSet:
 		return "--script"
-	case len(o.files) > 0 || len(o.fetch) > 0:
+	case len(o.sendPaths) > 0 || len(o.fetchPaths) > 0:
 		return "--file and --fetch"
 	case o.repair:
 		return "--repair"
@@ -190,17 +190,17 @@ func (o *orderOptions) firstBatchOnlyFlag() string {
 	return ""
 }
 
-// valueOptions holds the flags for batch.Values.
-type valueOptions struct {
+// envAndInputOptions holds the flags for batch.Values.
+type envAndInputOptions struct {
 	variables reach.EnvFlags
 	input     reach.StdinFlags
 }
 
-func (o *valueOptions) flags() command.Flags {
+func (o *envAndInputOptions) flags() command.Flags {
 	return o.variables.Flags().With(o.input.Flags("include standard input in the order")...)
 }
 
-func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
+func (o *envAndInputOptions) read(c *command.Call) (batch.Values, error) {
 	var values batch.Values
 	if err := o.input.Check(); err != nil {
 		return values, err
@@ -219,7 +219,7 @@ func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 	}
 
 	if o.input.Send {
-		values.Input, err = scriptfile.ReadPart(c.InterruptibleStdin(), "standard input")
+		values.Input, err = scriptfile.ReadWithinOrderLimit(c.InterruptibleStdin(), "standard input")
 	}
 
 	return values, err

@@ -18,8 +18,8 @@ import (
 )
 
 type freeOptions struct {
-	order   string
-	signKey string
+	orderRef    string
+	signKeyFile string
 }
 
 func freeCommand(via reach.Reach) *command.Command {
@@ -39,20 +39,20 @@ The command is safe to repeat. If an order has not finished, fleet frees nothing
 code is 8. Use MACHINE/ID to free only one finished order.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.order},
-		Flags:      command.JSONFlags(true).With(keyring.SignKeyFlag(&opts.signKey)),
+		Positional: []*string{&opts.orderRef},
+		Flags:      command.JSONFlags(true).With(keyring.SignKeyFlag(&opts.signKeyFile)),
 		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
 	}
 }
 
 func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOptions) error {
-	client, err := batchcmd.Open(c, via, opts.signKey)
+	client, err := batchcmd.Open(c, via, opts.signKeyFile)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 
-	found, err := client.Find(ctx, opts.order)
+	found, err := client.Find(ctx, opts.orderRef)
 	if err != nil {
 		return err
 	}
@@ -69,32 +69,32 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 	if err != nil {
 		return err
 	}
-	f := freeRun{remover: remover, uploads: follow.NewDepot(client.Depot, client.Finder), ordersByMachine: map[string][]wire.OrderRecord{}}
+	f := freeFetchedRun{remover: remover, depotReader: follow.NewDepotReader(client.Depot, client.Finder), startedOrdersByMachine: map[string][]wire.OrderRecord{}}
 	for _, o := range attempts {
 		if o.StartedAt != nil {
-			f.ordersByMachine[o.Machine] = append(f.ordersByMachine[o.Machine], o)
+			f.startedOrdersByMachine[o.Machine] = append(f.startedOrdersByMachine[o.Machine], o)
 		}
 	}
-	return fanout.CommandSpec{SummaryPrefix: "freeing the files"}.NewListSelection().RunEach(ctx, c, machines, f.freeMachine, nil)
+	return fanout.CommandSpec{SummaryPrefix: "freeing the files"}.NewListSelection().RunEach(ctx, c, machines, f.deleteFetchedFiles, nil)
 }
 
-// freeRun is the state of one fleet order free.
-type freeRun struct {
-	remover         depot.FetchedRemover
-	uploads         *follow.Depot
-	ordersByMachine map[string][]wire.OrderRecord // the orders that started, by machine ID
+// freeFetchedRun is the state of one fleet order free.
+type freeFetchedRun struct {
+	remover                depot.FetchedRemover
+	depotReader            *follow.DepotReader
+	startedOrdersByMachine map[string][]wire.OrderRecord // the orders that started, by machine ID
 }
 
-func (f freeRun) freeMachine(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	attempts := f.ordersByMachine[one.ID]
-	if len(attempts) > 0 && !f.uploads.Reaches(one.Machine) {
+func (f freeFetchedRun) deleteFetchedFiles(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
+	attempts := f.startedOrdersByMachine[one.ID]
+	if len(attempts) > 0 && !f.depotReader.Reaches(one.Machine) {
 		return fanout.Outcome{}, fault.New(fault.Refused, "no_address",
 			"cannot locate the fetched files without the machine's encryption key, so they remain until they expire")
 	}
 
 	var total int64
 	for _, o := range attempts {
-		for _, slot := range f.uploads.Slots(ctx, one.ID, o.ID, o.ExpiresAt.Time) {
+		for _, slot := range f.depotReader.UploadSlots(ctx, one.ID, o.ID, o.ExpiresAt.Time) {
 			freed, err := f.remover.Remove(ctx, slot)
 			if err != nil {
 				return fanout.Outcome{}, localstate.WrapDepotError(err)

@@ -40,7 +40,7 @@ func TestGapFailsOnlyStrictOutputToOwnFile(t *testing.T) { // R39
 			call := &command.Call{Stdout: command.NewText(c.stdout), Stderr: command.NewText(c.stderr)}
 			call.Strict = c.strict
 			call.JSONLines = c.json
-			if got := needsWholeOutput(call); got != c.want {
+			if got := outputGapIsError(call); got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
 		})

@@ -70,8 +70,8 @@ whenever it changes.`,
 		Run: factory.AdaptRun(opts.run)}
 }
 
-// check returns the part of the filter that needs no request.
-func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter, error) {
+// checkAndBuildFilter returns the part of the filter that needs no request.
+func (opts *listOptions) checkAndBuildFilter(c *command.Call, selected bool) (wire.OrderFilter, error) {
 	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed || opts.unresolved}
 	switch {
 	case opts.machineSet && selected:
@@ -115,7 +115,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	filter, err := opts.check(c.Call, machines != (wire.MachineFilter{}))
+	filter, err := opts.checkAndBuildFilter(c.Call, machines != (wire.MachineFilter{}))
 	if err != nil {
 		return err
 	}
@@ -148,13 +148,13 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		filter.Unresolved = true
 	}
 
-	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), reusesRecords: opts.watch || opts.batchSet}
+	list := orderQuery{finder: finder, filter: filter, limit: opts.effectiveLimit(c.Call), keepsTeamRecordCache: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
 		list.teamRecords = batchcmd.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
 	}
 
-	if list.selectedIDs, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
+	if list.selectedMachineIDs, err = selectedMachineIDs(ctx, c.Call, finder.Client, machines); err != nil {
 		return err
 	}
 	if opts.watch {
@@ -162,7 +162,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	out := &listPrinter{call: c.Call, now: time.Now()}
-	more, err := list.eachPart(ctx, out.print)
+	more, err := list.eachChunk(ctx, out.print)
 	if err != nil {
 		return err
 	}
@@ -176,8 +176,8 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 // terminalOrderLimit is the default of --limit at a terminal.
 const terminalOrderLimit = 50
 
-// limitFor returns how many orders the list has at most, or 0.
-func (opts *listOptions) limitFor(c *command.Call) int {
+// effectiveLimit returns how many orders the list has at most, or 0.
+func (opts *listOptions) effectiveLimit(c *command.Call) int {
 	forTerminal := !c.WantsJSON() && command.IsTerminal(c.Stdout)
 	if opts.limitSet || opts.watch || opts.batchSet || !forTerminal {
 		return opts.limit
@@ -185,14 +185,14 @@ func (opts *listOptions) limitFor(c *command.Call) int {
 	return terminalOrderLimit
 }
 
-// orderList is the list that a command line asks for.
-type orderList struct {
-	finder        *batch.Finder
-	filter        wire.OrderFilter
-	selectedIDs   map[string]bool    // nil selects all
-	teamRecords   *batch.TeamRecords // can be nil
-	limit         int                // 0 selects all
-	reusesRecords bool               // later parts or lists need the same team records
+// orderQuery is the list that a command line asks for.
+type orderQuery struct {
+	finder               *batch.Finder
+	filter               wire.OrderFilter
+	selectedMachineIDs   map[string]bool    // nil selects all
+	teamRecords          *batch.TeamRecords // can be nil
+	limit                int                // 0 selects all
+	keepsTeamRecordCache bool               // later parts or lists need the same team records
 }
 
 const (
@@ -205,9 +205,9 @@ const (
 
 var errLimitReached = errors.New("the list has reached its limit")
 
-// eachPart calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
+// eachChunk calls visit() for each part of the list, with its approximate size in bytes. It reports whether the limit has left
 // orders out. Its memory does not depend on the length of the list.
-func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
+func (l orderQuery) eachChunk(ctx context.Context, visit func(part []wire.OrderRecord, memory int) error) (more bool, _ error) {
 	var part []wire.OrderRecord
 	var count, memory int
 	flush := func() error {
@@ -215,7 +215,7 @@ func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRec
 			return nil
 		}
 		l.teamRecords.AnnotateOrders(ctx, part)
-		if !l.reusesRecords {
+		if !l.keepsTeamRecordCache {
 			l.teamRecords.ClearCache()
 		}
 		err := visit(part, memory)
@@ -224,7 +224,7 @@ func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRec
 		return err
 	}
 
-	err := l.eachPlaneOrder(ctx, func(o wire.OrderRecord, size int) error {
+	err := l.eachMatchingOrder(ctx, func(o wire.OrderRecord, size int) error {
 		if l.limit > 0 && count == l.limit {
 			return errLimitReached
 		}
@@ -245,8 +245,8 @@ func (l orderList) eachPart(ctx context.Context, visit func(part []wire.OrderRec
 	return more, flush()
 }
 
-// eachPlaneOrder calls visit() for each order of the list, without the limit and the team's records.
-func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
+// eachMatchingOrder calls visit() for each order of the list, without the limit and the team's records.
+func (l orderQuery) eachMatchingOrder(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
 	local := l.finder.Store.Records()
 	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
@@ -258,7 +258,7 @@ func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRe
 
 		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.OrderVoided(o.State, o.Code)
 		wentWrong := o.Failed() || (l.filter.Unresolved && isIncomplete)
-		if (l.selectedIDs != nil && !l.selectedIDs[o.Machine]) || (l.filter.Failed && !wentWrong) {
+		if (l.selectedMachineIDs != nil && !l.selectedMachineIDs[o.Machine]) || (l.filter.Failed && !wentWrong) {
 			return nil
 		}
 
@@ -284,14 +284,14 @@ func (l orderList) eachPlaneOrder(ctx context.Context, visit func(o wire.OrderRe
 	return l.finder.Results.EachOrder(ctx, older, selected)
 }
 
-func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
+func (l orderQuery) all(ctx context.Context) ([]wire.OrderRecord, error) {
 	orders := []wire.OrderRecord{}
 	memory := 0
-	_, err := l.eachPart(ctx, func(part []wire.OrderRecord, size int) error {
+	_, err := l.eachChunk(ctx, func(part []wire.OrderRecord, size int) error {
 		orders = append(orders, part...)
 		memory += size
-		if memory > maxOrderTable {
-			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxOrderTable)).
+		if memory > maxWatchedOrdersBytes {
+			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxWatchedOrdersBytes)).
 				WithSteps(remedy.Fix("watch fewer orders, for example with --limit 1000"))
 		}
 		return nil
@@ -300,17 +300,17 @@ func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 	return orders, err
 }
 
-// maxOrderTable limits the memory, in bytes, for the orders that --watch compares. It is
+// maxWatchedOrdersBytes limits the memory, in bytes, for the orders that --watch compares. It is
 // enough for more than 100,000 typical orders.
-const maxOrderTable = 160 << 20
+const maxWatchedOrdersBytes = 160 << 20
 
-// selectedMachines returns the IDs of the machines that a filter selects, or nil for an empty filter.
-func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
+// selectedMachineIDs returns the IDs of the machines that a filter selects, or nil for an empty filter.
+func selectedMachineIDs(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
 	if f == (wire.MachineFilter{}) {
 		return nil, nil
 	}
 
-	machines, err := client.NamesAndIDs(ctx, f)
+	machines, err := client.MachineNamesAndIDs(ctx, f)
 	if err == nil {
 		err = fanout.CheckSelectorTypos(ctx, c, client, f, len(machines))
 	}
@@ -330,7 +330,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := printable.EscapeAndTruncate(describeWork(o), 60)
+		text := printable.EscapeAndTruncate(describeOrderCommand(o), 60)
 		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineNameOrID(o.MachineName, o.Machine)},
 			termtable.Cell{Text: phrase.DescribeOrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})

@@ -30,7 +30,7 @@ func TestOnlyTerminalShortensListUnasked(t *testing.T) {
 	} {
 		call := &command.Call{Stdout: command.NewText(outputOfWidth{io.Discard, c.width})}
 		call.JSON = c.json
-		if got := c.opts.limitFor(call); got != c.want {
+		if got := c.opts.effectiveLimit(call); got != c.want {
 			t.Errorf("%s: the limit is %d, want %d", name, got, c.want)
 		}
 	}

@@ -14,20 +14,20 @@ import (
 // listPrinter prints a list of orders part by part. After a failure, the JSON document lacks its end, so that no script takes
 // it for the whole list.
 type listPrinter struct {
-	call             *command.Call
-	now              time.Time
-	printedFirstPart bool
-	lastTable        *termtable.Grid // the last part that was printed
+	call       *command.Call
+	now        time.Time
+	printedAny bool
+	lastTable  *termtable.Grid // the last part that was printed
 }
 
 func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
-	isFirst := !p.printedFirstPart
-	p.printedFirstPart = true
+	isFirst := !p.printedAny
+	p.printedAny = true
 	switch {
 	case p.call.JSONLines:
-		return p.printLines(part)
+		return p.printJSONLines(part)
 	case p.call.JSON:
-		return p.printElements(part, isFirst)
+		return p.printJSONArrayItems(part, isFirst)
 	}
 
 	table := orderGrid(part, p.now)
@@ -36,7 +36,7 @@ func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
 	return table.Write(termtable.ScreenOf(p.call))
 }
 
-func (p *listPrinter) printLines(part []wire.OrderRecord) error {
+func (p *listPrinter) printJSONLines(part []wire.OrderRecord) error {
 	for _, o := range part {
 		if err := printOrder(p.call, o); err != nil {
 			return err
@@ -48,8 +48,8 @@ func (p *listPrinter) printLines(part []wire.OrderRecord) error {
 // documentEnd follows the last order of an indented wire.Orders.
 const documentEnd = "\n  ]\n}\n"
 
-// printElements prints the document of a part without its end. Only the first part keeps the document's beginning.
-func (p *listPrinter) printElements(part []wire.OrderRecord, isFirst bool) error {
+// printJSONArrayItems prints the document of a part without its end. Only the first part keeps the document's beginning.
+func (p *listPrinter) printJSONArrayItems(part []wire.OrderRecord, isFirst bool) error {
 	var doc bytes.Buffer
 	if err := command.WriteJSON(&doc, wire.Orders{Schema: wire.SchemaOrders, Orders: part}, true); err != nil {
 		return err
@@ -66,11 +66,11 @@ func (p *listPrinter) printElements(part []wire.OrderRecord, isFirst bool) error
 func (p *listPrinter) finish() (err error) {
 	switch c := p.call; {
 	case c.JSONLines:
-	case c.JSON && p.printedFirstPart:
+	case c.JSON && p.printedAny:
 		_, err = io.WriteString(c.Stdout.Raw(), documentEnd)
 	case c.JSON:
 		err = c.PrintJSON(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}})
-	case !p.printedFirstPart:
+	case !p.printedAny:
 		c.Notef("no orders")
 	}
 	return err

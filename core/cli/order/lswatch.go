@@ -15,15 +15,15 @@ import (
 // watchOrders shows the list until the context ends. If the plane does not answer, it reports this once and tries
 // again.
 func watchOrders(ctx context.Context, c *command.Call, fetch func(context.Context) ([]wire.OrderRecord, error)) error {
-	draw := changePrinter(c)
+	draw := newChangePrinter(c)
 	if !c.JSONLines && termtable.CanRedraw(c) {
 		draw = func(orders []wire.OrderRecord) error { return termtable.Redraw(c, orderGrid(orders, time.Now())) }
 	}
-	return termtable.Watch(ctx, c, fetch, draw)
+	return termtable.PollAndDraw(ctx, c, fetch, draw)
 }
 
-// changePrinter returns a function that prints the orders that are new or have changed, the oldest first.
-func changePrinter(c *command.Call) func([]wire.OrderRecord) error {
+// newChangePrinter returns a function that prints the orders that are new or have changed, the oldest first.
+func newChangePrinter(c *command.Call) func([]wire.OrderRecord) error {
 	before := map[[2]string]string{}
 	return func(orders []wire.OrderRecord) error {
 		now := make(map[[2]string]string, len(orders))

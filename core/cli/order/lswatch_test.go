@@ -14,7 +14,7 @@ func TestWatchPrintsOnlyChangedOrders(t *testing.T) {
 	}
 	web, db := on("web", wire.OrderRunning, nil), on("db", wire.OrderWaiting, nil)
 	var out strings.Builder
-	draw := changePrinter(&command.Call{Stdout: command.NewText(&out)})
+	draw := newChangePrinter(&command.Call{Stdout: command.NewText(&out)})
 	for i, step := range []struct {
 		newestFirst []wire.OrderRecord
 		want        string

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 )
 
-// mergeTree moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It returns the
+// moveWithoutOverwriting moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It returns the
 // paths that have other content already.
-func mergeTree(from, to string) (differing []string, err error) {
+func moveWithoutOverwriting(from, to string) (differing []string, err error) {
 	have, err := os.Lstat(to)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, os.Rename(from, to)
@@ -26,7 +26,7 @@ func mergeTree(from, to string) (differing []string, err error) {
 	case err != nil:
 		return nil, err
 	case have.IsDir() && got.IsDir():
-		return mergeEntries(from, to)
+		return moveDirEntries(from, to)
 	case have.Mode().IsRegular() && got.Mode().IsRegular() && have.Size() == got.Size():
 		if same, err := sameContent(from, to); same || err != nil {
 			return nil, err
@@ -36,14 +36,14 @@ func mergeTree(from, to string) (differing []string, err error) {
 	return []string{to}, nil
 }
 
-func mergeEntries(from, to string) (differing []string, err error) {
+func moveDirEntries(from, to string) (differing []string, err error) {
 	entries, err := os.ReadDir(from)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, entry := range entries {
-		more, err := mergeTree(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()))
+		more, err := moveWithoutOverwriting(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()))
 		if err != nil {
 			return nil, err
 		}

@@ -50,7 +50,7 @@ long as any other session output: see fleet help attach.`,
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: c.Factory.OpenChosenDepot(), groupsOutput: group}
+			r := outputReader{via: via, depot: c.Factory.OpenChosenDepot(), groupIdenticalOutput: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
 		})}
@@ -62,10 +62,10 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return err
 	}
 	if to != "" {
-		return r.storeFetched(ctx, c, c.Arg(0), to)
+		return r.saveFetchedFiles(ctx, c, c.Arg(0), to)
 	}
 	if ref.Machine != "" && !c.WantsJSON() {
-		return r.printForMachine(ctx, c, ref)
+		return r.printMachineOrder(ctx, c, ref)
 	}
 
 	finder, err := batchcmd.OpenFinder(c)
@@ -88,7 +88,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return noOutputError(o)
 	}
 
-	if handled, err := r.printWithDepot(ctx, c, finder, o); handled {
+	if handled, err := r.tryPrintWithDepot(ctx, c, finder, o); handled {
 		return err
 	}
 
@@ -105,12 +105,12 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	return err
 }
 
-// findTimeout is how long printForMachine waits for the plane before it goes on without it.
+// findTimeout is how long printMachineOrder waits for the plane before it goes on without it.
 const findTimeout = 2 * time.Second
 
-// printForMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
+// printMachineOrder prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
-func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref batch.OrderRef) error {
+func (r outputReader) printMachineOrder(ctx context.Context, c *factory.Call, ref batch.OrderRef) error {
 	m, err := r.via.Find(ctx, c, ref.Machine)
 	if err != nil {
 		return err
@@ -129,13 +129,13 @@ func (r outputReader) printForMachine(ctx context.Context, c *factory.Call, ref 
 
 	switch {
 	case planeErr == nil:
-		if handled, err := r.printWithDepot(ctx, c, finder, o); handled {
+		if handled, err := r.tryPrintWithDepot(ctx, c, finder, o); handled {
 			return err
 		}
 	case m.Link == nil && r.depot != nil:
 		return planeErr // fleet finds output in the depot only with the plane's record
 	default:
-		o.ID = latestSubmittedID(c, ref)
+		o.ID = latestSubmittedOrderID(c, ref)
 	}
 
 	err = r.printOverSSH(ctx, c, m, o)
@@ -155,9 +155,9 @@ func findOrderWithTimeout(ctx context.Context, finder *batch.Finder, ref batch.O
 	return finder.FindOnMachine(ctx, ref)
 }
 
-// latestSubmittedID returns the ID of the last order that this computer has submitted to a machine in a batch. Without
+// latestSubmittedOrderID returns the ID of the last order that this computer has submitted to a machine in a batch. Without
 // such an order, it returns the ID in the reference.
-func latestSubmittedID(c *factory.Call, ref batch.OrderRef) string {
+func latestSubmittedOrderID(c *factory.Call, ref batch.OrderRef) string {
 	id := ref.ID
 	p, err := c.Factory.Plane()
 	if err != nil {
@@ -179,20 +179,20 @@ func (r outputReader) printOverSSH(ctx context.Context, c *factory.Call, m looku
 		return r.addOutputHint(err, one, id)
 	}
 	defer agent.Close()
-	session, err := follow.FindSession(ctx, agent, id)
+	session, err := follow.FindOrderSession(ctx, agent, id)
 	if errors.Is(err, follow.ErrNoSession) && o.State == wire.OrderRunning {
 		// A machine reports a start just before it creates the session. This request waits for that.
 		agent.PickUpOrders(ctx, id)
-		session, err = follow.FindSession(ctx, agent, id)
+		session, err = follow.FindOrderSession(ctx, agent, id)
 	}
 	if err != nil {
 		return r.addOutputHint(err, one, id)
 	}
 
-	whole := needsWholeOutput(c.Call)
+	whole := outputGapIsError(c.Call)
 	err = attach.FollowOutput(ctx, agent, session.ID, whole)
 	if whole && fault.CodeOf(err) == follow.CodeGaps {
-		return gapsError()
+		return incompleteOutputError()
 	}
 	if errors.As(err, new(*command.SilentExit)) {
 		return nil // the order's exit code does not matter, because the person asked only for the output
@@ -241,17 +241,17 @@ func (r outputReader) printForBatch(ctx context.Context, c *factory.Call, finder
 		ids[o.Machine] = o.ID
 	}
 
-	outputs := r.outputs(finder)
+	outputs := r.newOutputSource(finder)
 	defer outputs.Links.Close()
 
 	printOne := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
-		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithGaps(nil, one.LostOutputBytes)}
+		outcome := fanout.Outcome{AlreadyPrinted: true, OutputMissing: follow.WithLostBytes(nil, one.LostOutputBytes)}
 		return outcome, r.addOutputHint(err, one, ids[one.ID])
 	}
 
 	selection := fanout.CommandSpec{StreamsOutput: true, OutputIsFinite: true, SummaryPrefix: "reading the output"}.NewListSelection()
-	selection.GroupOutput = r.groupsOutput
+	selection.GroupOutput = r.groupIdenticalOutput
 	return selection.RunEach(ctx, c, machines, printOne, nil)
 }
 

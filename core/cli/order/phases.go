@@ -30,38 +30,38 @@ to 15 minutes for programs that block shutdown.`
 
 // phaseOptions holds the flags for wire.OrderPhases.
 type phaseOptions struct {
-	verify, undo       string
-	verifySet, undoSet bool
-	within, soak       time.Duration
-	withinSet, soakSet bool
-	reboot             bool
+	verifyScriptFile, undoScriptFile string
+	verifySet, undoSet               bool
+	verifyTimeout, soak              time.Duration
+	verifyTimeoutSet, soakSet        bool
+	reboot                           bool
 }
 
 func (o *phaseOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` passes on the machine afterwards").TrackSet(&o.verifySet),
-		command.Duration(&o.within, "within", wire.DefaultVerifyTimeout,
-			"give the machine `D` to reach the plane again and to pass --verify").TrackSet(&o.withinSet),
+		command.String(&o.verifyScriptFile, "verify", "", "succeed only if the local script `FILE` passes on the machine afterwards").TrackSet(&o.verifySet),
+		command.Duration(&o.verifyTimeout, "within", wire.DefaultVerifyTimeout,
+			"give the machine `D` to reach the plane again and to pass --verify").TrackSet(&o.verifyTimeoutSet),
 		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D` (default: 15s with --undo or --reboot)").TrackSet(&o.soakSet),
-		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").TrackSet(&o.undoSet),
+		command.String(&o.undoScriptFile, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").TrackSet(&o.undoSet),
 		command.Bool(&o.reboot, "reboot", "reboot after the command and after an undo, and verify after the boot"),
 	}
 }
 
 func (o *phaseOptions) anyGiven() bool {
 	hasScript := o.verifySet || o.undoSet
-	hasDuration := o.withinSet || o.soakSet
+	hasDuration := o.verifyTimeoutSet || o.soakSet
 	return hasScript || hasDuration || o.reboot
 }
 
 // check rejects bad values. "repair" is the value of --repair.
 func (o *phaseOptions) check(repair bool) error {
 	switch {
-	case o.verifySet && namesNoFile(o.verify), o.undoSet && namesNoFile(o.undo):
+	case o.verifySet && isEmptyOrStdin(o.verifyScriptFile), o.undoSet && isEmptyOrStdin(o.undoScriptFile):
 		return fault.Usagef("--verify and --undo need a file name")
-	case o.within < time.Second:
+	case o.verifyTimeout < time.Second:
 		return fault.Usagef("--within must be at least 1s")
-	case o.soak < 0 || max(o.within, o.soak) > wire.MaxPhaseTime:
+	case o.soak < 0 || max(o.verifyTimeout, o.soak) > wire.MaxPhaseTime:
 		return fault.Usagef("--within and --soak can be at most %.0fh", wire.MaxPhaseTime.Hours())
 	case o.reboot && repair:
 		return fault.Usagef("cannot use --repair with --reboot")
@@ -69,18 +69,18 @@ func (o *phaseOptions) check(repair bool) error {
 	return nil
 }
 
-// addTo reads the scripts, and adds the phases to the work. "input" is the order's standard input.
-func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte) (err error) {
+// addToWork reads the scripts, and adds the phases to the work. "input" is the order's standard input.
+func (o *phaseOptions) addToWork(c *command.Call, work *orderspec.Work, input []byte) (err error) {
 	if !o.anyGiven() {
 		return nil
 	}
 
-	phases := &wire.OrderPhases{WithinS: wholeSeconds(o.within), SoakS: wholeSeconds(o.soak), Reboot: o.reboot}
-	if phases.Verify, err = readPhaseScript(c, "--verify", o.verify); err != nil {
+	phases := &wire.OrderPhases{WithinS: ceilSeconds(o.verifyTimeout), SoakS: ceilSeconds(o.soak), Reboot: o.reboot}
+	if phases.Verify, err = readPhaseScript(c, "--verify", o.verifyScriptFile); err != nil {
 		return err
 	}
 
-	if phases.Undo, err = readPhaseScript(c, "--undo", o.undo); err != nil {
+	if phases.Undo, err = readPhaseScript(c, "--undo", o.undoScriptFile); err != nil {
 		return err
 	}
 	if o.soakSet && phases.HasUndoOrReboot() {
@@ -108,11 +108,11 @@ func readPhaseScript(c *command.Call, flag, file string) (*wire.OrderScript, err
 	return &wire.OrderScript{Name: scriptfile.DisplayName(file), Content: content}, nil
 }
 
-// wholeSeconds rounds up.
-func wholeSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
+// ceilSeconds rounds up.
+func ceilSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
 func (o *orderOptions) batchPacing(machines int) wire.Pacing {
-	return o.pacing.Value(machines, o.phases.anyGiven())
+	return o.pacing.ForBatchSize(machines, o.phases.anyGiven())
 }
 
-func namesNoFile(value string) bool { return value == "" || value == "-" }
+func isEmptyOrStdin(value string) bool { return value == "" || value == "-" }

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// preparePlan plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
-func preparePlan(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
+// prepareAndConfirmBatch plans a batch outside a release. If the batch overrides a machine's window, it warns, and asks at a terminal.
+func prepareAndConfirmBatch(ctx context.Context, c *command.Call, client *batchcmd.Client, request batch.Request, yes bool) (*batch.Plan, error) {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {
 		return nil, err
@@ -23,5 +23,5 @@ func preparePlan(ctx context.Context, c *command.Call, client *batchcmd.Client, 
 		return plan, nil
 	}
 	doubt := fmt.Sprintf("--window overrides %s on %s", releasestate.WindowLabel, phrase.JoinNamesTruncated(overridden))
-	return plan, releasecmd.Confirm(ctx, c, []string{doubt}, yes)
+	return plan, releasecmd.WarnAndConfirm(ctx, c, []string{doubt}, yes)
 }

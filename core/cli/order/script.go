@@ -8,12 +8,12 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// isForeignScript reports whether argv starts a shell that reads a script in Windows format from "input".
-func isForeignScript(argv []string, input []byte) bool {
+// isWindowsShellScript reports whether argv starts a shell that reads a script in Windows format from "input".
+func isWindowsShellScript(argv []string, input []byte) bool {
 	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
 		!slices.Contains(argv, "-c") && textfile.FirstLineNeedsDecoding(input)
 }
 
-func noteForeignScript(c *command.Call) {
+func warnOfWindowsScript(c *command.Call) {
 	c.Notef("fleet: the script has CR line endings or a byte order mark, which the shell treats as part of the commands\nhint: use --script FILE, which converts the script, or convert it with dos2unix")
 }

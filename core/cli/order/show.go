@@ -31,13 +31,13 @@ days. Other workstations can read the command from the machine over SSH if they 
 it. The machine keeps up to 8 KiB of the command until it removes the order's output.`,
 		MinArgs: 1,
 		MaxArgs: 1,
-		Flags:   command.JSONFlags(false).With(batchFormFlag(&asBatch)),
+		Flags:   command.JSONFlags(false).With(asBatchFlag(&asBatch)),
 		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runShow(ctx, c, via, asBatch) }),
 	}
 }
 
-// batchFormFlag is for scripts, which cannot know how many machines a selector has matched.
-func batchFormFlag(into *bool) command.Flag {
+// asBatchFlag is for scripts, which cannot know how many machines a selector has matched.
+func asBatchFlag(into *bool) command.Flag {
 	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine").DefaultOnInStrict()
 }
 
@@ -102,7 +102,7 @@ func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o
 	}
 	defer agent.Close()
 
-	session, err := follow.FindSession(ctx, agent, o.ID)
+	session, err := follow.FindOrderSession(ctx, agent, o.ID)
 	if errors.Is(err, follow.ErrNoSession) {
 		return nil
 	}

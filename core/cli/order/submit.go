@@ -65,13 +65,13 @@ the command did not run or fleet itself failed.`,
 			if opts.wait {
 				spec.FailureExitCode = fault.ExecFailure
 			}
-			return opts.markOwnFailure(opts.run(ctx, c, via, spec))
+			return opts.withExecFailureExit(opts.run(ctx, c, via, spec))
 		}),
 	}
 }
 
-// markOwnFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
-func (opts *runOptions) markOwnFailure(err error) error {
+// withExecFailureExit distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
+func (opts *runOptions) withExecFailureExit(err error) error {
 	f := fault.Of(err)
 	if err == nil || !opts.wait {
 		return err
@@ -83,11 +83,11 @@ func (opts *runOptions) markOwnFailure(err error) error {
 	return f
 }
 
-// checkSubmit rejects what only fleet order submit does not allow. "many" says that a selector chooses the machines.
-func (opts *runOptions) checkSubmit(many bool) error {
+// checkSubmitOnlyFlags rejects what only fleet order submit does not allow. "many" says that a selector chooses the machines.
+func (opts *runOptions) checkSubmitOnlyFlags(many bool) error {
 	switch {
 	case !opts.submitOnly:
-	case opts.timeoutSet && opts.timeout == 0:
+	case opts.timeoutSet && opts.commandTimeout == 0:
 		return fault.Usagef("--timeout must be at least 1s")
 	case !many && opts.pacing.MaxFailedGiven:
 		return fault.Usagef("--max-failed needs a selector or --all")

@@ -26,14 +26,14 @@ type submissionResults struct {
 	manyMachines     bool
 
 	// The following fields are set only with --wait.
-	endedByMachine map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
-	stopErr        error                            // why fleet has stopped waiting; set before the channels are closed
-	notBegun       atomic.Bool
+	finalRecordByMachine map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
+	followErr            error                            // why fleet has stopped waiting; set before the channels are closed
+	anyOrderNotBegun     atomic.Bool
 }
 
-// submitAndList submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
-func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request) error {
-	plan, err := preparePlan(ctx, c.Call, client, request, opts.yes)
+// submitAndPrintResults submits a batch, and prints one result for each machine. With --wait, a result is the end of the order.
+func (opts *runOptions) submitAndPrintResults(ctx context.Context, c *factory.Call, client *batchcmd.Client, selection *fanout.Selection, request batch.Request) error {
+	plan, err := prepareAndConfirmBatch(ctx, c.Call, client, request, opts.yes)
 	if err != nil {
 		return err
 	}
@@ -59,13 +59,13 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
-	err = selection.RunEach(context.WithoutCancel(ctx), c, machines, s.result, nil)
+	err = selection.RunEach(context.WithoutCancel(ctx), c, machines, s.machineOutcome, nil)
 	switch {
 	case err != nil && s.manyMachines && ctx.Err() != nil && len(orders) > 0:
 		return batch.InterruptedWaitError("batch", cmp.Or(orders[0].Batch, orders[0].ID))
 	case err != nil && s.manyMachines && ctx.Err() != nil:
 		return ctx.Err()
-	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
+	case err == nil && s.anyOrderNotBegun.Load(): // the failures are on machines of another submission to the batch
 		return &command.SilentExit{Status: fault.Partial}
 	}
 
@@ -74,16 +74,16 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 
 // followInBackground follows the orders in the background, until they have ended or stop() is called.
 func (s *submissionResults) followInBackground(ctx context.Context, follower *follow.Follower) (stop func()) {
-	s.endedByMachine = map[string]chan wire.OrderRecord{}
+	s.finalRecordByMachine = map[string]chan wire.OrderRecord{}
 	for _, o := range follower.Orders() {
-		s.endedByMachine[o.Machine] = make(chan wire.OrderRecord, 1)
+		s.finalRecordByMachine[o.Machine] = make(chan wire.OrderRecord, 1)
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
 	following.Go(func() {
-		s.stopErr = follower.Await(ctx, func(o wire.OrderRecord) { s.endedByMachine[o.Machine] <- o })
-		for _, ended := range s.endedByMachine {
+		s.followErr = follower.AwaitAllEnded(ctx, func(o wire.OrderRecord) { s.finalRecordByMachine[o.Machine] <- o })
+		for _, ended := range s.finalRecordByMachine {
 			close(ended)
 		}
 	})
@@ -94,8 +94,8 @@ func (s *submissionResults) followInBackground(ctx context.Context, follower *fo
 	}
 }
 
-// result is the fanout.MachineFunc of one machine.
-func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
+// machineOutcome is the fanout.MachineFunc of one machine.
+func (s *submissionResults) machineOutcome(ctx context.Context, at *fanout.MachineCall) (fanout.Outcome, error) {
 	e := s.pendingByMachine[at.ID]
 	o := e.Order
 	if o.ID == "" {
@@ -111,7 +111,7 @@ func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) 
 	}}
 
 	err := e.Err
-	if err == nil && s.endedByMachine != nil {
+	if err == nil && s.finalRecordByMachine != nil {
 		if !s.manyMachines && !at.WantsJSON() {
 			if err := done.PrintText(at.Call.Call); err != nil {
 				return done, err
@@ -119,7 +119,7 @@ func (s *submissionResults) result(ctx context.Context, at *fanout.MachineCall) 
 			done.AlreadyPrinted = true
 		}
 		done.ExitCode, err = s.awaitExit(ctx, &o)
-		follow.NotePhases(at.Call.Call, o)
+		follow.PrintWarningOrPhaseFailure(at.Call.Call, o)
 	}
 
 	o.Schema = wire.SchemaOrder
@@ -132,21 +132,21 @@ func (s *submissionResults) awaitExit(ctx context.Context, o *wire.OrderRecord) 
 	var last wire.OrderRecord
 	var ended bool
 	select {
-	case last, ended = <-s.endedByMachine[o.Machine]:
+	case last, ended = <-s.finalRecordByMachine[o.Machine]:
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
 
 	switch {
-	case !ended && errors.Is(s.stopErr, context.Canceled):
+	case !ended && errors.Is(s.followErr, context.Canceled):
 		return 0, batch.InterruptedWaitError("order", phrase.QualifiedOrderID(*o))
 	case !ended:
-		return 0, s.stopErr
+		return 0, s.followErr
 	}
 
 	*o = last
 	if err := batch.NotBegunError(last); err != nil && s.manyMachines {
-		s.notBegun.Store(true)
+		s.anyOrderNotBegun.Store(true)
 		return 0, err
 	}
 

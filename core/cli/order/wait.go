@@ -17,9 +17,9 @@ import (
 )
 
 type waitOptions struct {
-	order   string
-	timeout time.Duration
-	asBatch bool
+	orderRef string
+	timeout  time.Duration
+	asBatch  bool
 }
 
 func waitCommand() *command.Command {
@@ -34,9 +34,9 @@ but some are unfinished when --timeout expires. --json and --jsonl use the same 
 run.
 
 The exit code is 255 if fleet itself failed. Interrupting fleet does not cancel the orders.`,
-		Flags: append(command.JSONFlags(true), batchFormFlag(&opts.asBatch),
+		Flags: append(command.JSONFlags(true), asBatchFlag(&opts.asBatch),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
-		Positional: []*string{&opts.order},
+		Positional: []*string{&opts.orderRef},
 		Run:        factory.AdaptRun(opts.run)}
 }
 
@@ -46,12 +46,12 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	found, err := finder.Find(ctx, opts.order)
+	found, err := finder.Find(ctx, opts.orderRef)
 	if err != nil {
 		return err
 	}
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-		defer tryToFreeFiles(ctx, c, finder, found.Orders[0].Batch)
+		defer tryFreeDepotFiles(ctx, c, finder, found.Orders[0].Batch)
 	}
 
 	found.AsBatch = opts.asBatch
@@ -66,18 +66,18 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
-		Report:          report,
-		Plane:           finder.Results,
-		Machines:        finder.Client,
-		BatchName:       found.Name,
-		WaitsForStalled: true,
-		AsBatch:         opts.asBatch,
-		Timeout:         opts.timeout,
+		Report:            report,
+		Plane:             finder.Results,
+		CheckIns:          finder.Client,
+		BatchName:         found.Name,
+		WaitsForStalled:   true,
+		ForceBatchSummary: opts.asBatch,
+		Timeout:           opts.timeout,
 	}
 
 	if err := watch.Run(ctx, targets); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
-			adviseCorrection(c.Call, report, found.Name)
+			printGenericRerunHint(c.Call, report, found.Name)
 		}
 		return err
 	}
@@ -99,8 +99,8 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	}
 
 	follower := follow.New(c, finder.Results, []wire.OrderRecord{o})
-	err := follower.Await(timeoutCtx, nil)
-	o = follower.Order(o.Machine)
+	err := follower.AwaitAllEnded(timeoutCtx, nil)
+	o = follower.OrderOfMachine(o.Machine)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
@@ -117,7 +117,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		}
 	}
 
-	follow.NotePhases(c, o)
+	follow.PrintWarningOrPhaseFailure(c, o)
 	exit, err := follow.ExitCode(o)
 	if err == nil && exit != 0 {
 		return &command.SilentExit{Status: exit}
@@ -126,9 +126,9 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	return err
 }
 
-// tryToFreeFiles frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
+// tryFreeDepotFiles frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
 // need credentials.
-func tryToFreeFiles(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
+func tryFreeDepotFiles(ctx context.Context, c *factory.Call, finder *batch.Finder, id string) {
 	chosen, err := c.Factory.DepotLocation()
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return

@@ -16,10 +16,10 @@ import (
 // dismissTimeout limits how long fleet run spends on dismissing failures.
 const dismissTimeout = 5 * time.Second
 
-// isWatchedByUser reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
+// shouldAutoDismiss reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
 // changed, and missing files are easy to overlook, so neither is plain.
-func isWatchedByUser(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
-	isPlain := work.Phases == nil && len(opts.fetch) == 0
+func shouldAutoDismiss(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
+	isPlain := work.Phases == nil && len(opts.fetchPaths) == 0
 	isJob := c.Strict || c.Factory.Identity.HasAutomationToken() || c.Factory.Identity.JobInvitation != nil
 	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
 }
@@ -46,7 +46,7 @@ func dismissPrintedFailures(ctx context.Context, client *planeclient.Client, rep
 	defer cancel()
 
 	for _, dismissal := range seen {
-		if _, err := client.DismissOrders(ctx, dismissal); err != nil {
+		if _, err := client.DismissFailedOrders(ctx, dismissal); err != nil {
 			return err
 		}
 	}

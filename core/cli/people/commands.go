@@ -5,7 +5,7 @@ package people
 import "fleet.example/fleet/core/command"
 
 // Commands returns the commands of this package.
-func Commands(reopen Reopen, finish FinishReplacement) []*command.Command {
+func Commands(reopen ReopenRestoredFunc, finish FinishKeyReplacementFunc) []*command.Command {
 	return []*command.Command{
 		loginCommand(reopen, finish),
 		logoutCommand(),

@@ -31,7 +31,7 @@ const offeredTeamDir = "fleet-team"
 // FirstLogin performs all four steps with the invitation from planed setup, without prompting. renew is the command
 // that writes a new invitation on the server.
 func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, key *keyring.Source, renew string) error {
-	opts := &Login{key: key, invite: invite, wantsTeam: true, renewCommand: renew}
+	opts := &LoginOptions{key: key, invite: invite, createDefaultTeam: true, newInvitationCommand: renew}
 	c.Factory.SelectPlane(invite.Servers.Plane)
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
@@ -40,11 +40,11 @@ func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitati
 	if !c.WantsJSON() {
 		printLogin(c.Call, me)
 	}
-	return opts.prepareWorkstation(ctx, c, invite.Servers.Plane, invite.Servers)
+	return opts.setUpDepotAndTeam(ctx, c, invite.Servers.Plane, invite.Servers)
 }
 
-// createKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
-func createKey(c *command.Call) (ssh.Signer, func(), error) {
+// createSSHKey creates an SSH key for a user who has none, and returns it as keyring.OpenLoginKey does.
+func createSSHKey(c *command.Call) (ssh.Signer, func(), error) {
 	file, err := keyring.CreateDefaultKey(c)
 	if err != nil {
 		return nil, nil, err
@@ -54,13 +54,13 @@ func createKey(c *command.Call) (ssh.Signer, func(), error) {
 }
 
 // withSetupHint adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
-func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
+func (opts *LoginOptions) withSetupHint(err error, invited *invitation.Servers) error {
 	if invited == nil {
 		return err
 	}
 
 	f := fault.Of(localstate.WrapDepotError(err))
-	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renewCommand, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
+	renew := "for a new invitation, run on the server: " + cmp.Or(opts.newInvitationCommand, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
 	case f.Code == wire.CodeUnauthorized:
 		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
@@ -73,9 +73,9 @@ func (opts *Login) withSetupHint(err error, invited *invitation.Servers) error {
 	return f
 }
 
-// prepareWorkstation runs after a login. It selects the invitation's depot if "invited" is not nil, and creates a team if
+// setUpDepotAndTeam runs after a login. It selects the invitation's depot if "invited" is not nil, and creates a team if
 // the user wants one.
-func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
+func (opts *LoginOptions) setUpDepotAndTeam(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
 	f := c.Factory
 	f.SelectPlane(url)
 	p, err := f.Plane()
@@ -84,7 +84,7 @@ func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url 
 	}
 
 	if invited != nil {
-		if err := opts.useDepot(ctx, c, p, invited); err != nil {
+		if err := opts.useInvitedDepot(ctx, c, p, invited); err != nil {
 			return err
 		}
 	}
@@ -116,9 +116,9 @@ func (opts *Login) prepareWorkstation(ctx context.Context, c *factory.Call, url 
 	return nil
 }
 
-func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, invited *invitation.Servers) error {
+func (opts *LoginOptions) useInvitedDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, invited *invitation.Servers) error {
 	earlier, _ := c.Factory.Dirs.Depot() // the new choice replaces a damaged one
-	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
+	chosen, err := depotcli.SetUpFromInvitation(ctx, c, p, invited)
 	switch {
 	case err != nil:
 		return fmt.Errorf("you are logged in, but have no depot yet: %w", opts.withSetupHint(err, invited))
@@ -135,13 +135,13 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 }
 
 // chooseNewTeamDir returns the directory of --new-team, or the one that the user agrees to, or "".
-func (opts *Login) chooseNewTeamDir(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
+func (opts *LoginOptions) chooseNewTeamDir(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeamDir != "":
 		return cmdflags.AbsTeamDir(c.Call, opts.newTeamDir)
 	case v != nil && v.Settings == nil: // its start was interrupted
 		return v.Dir, nil
-	case v == nil && opts.wantsTeam:
+	case v == nil && opts.createDefaultTeam:
 		return defaultTeamDir(c, p)
 	case v != nil || c.WantsJSON():
 		return "", nil

@@ -20,36 +20,36 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// FetchDirectory downloads the team's directory into "dir", if the invitation names one.
-func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir string) error {
+// FetchTeamDirectory downloads the team's directory into "dir", if the invitation names one.
+func (opts *LoginOptions) FetchTeamDirectory(ctx context.Context, c *factory.Call, dir string) error {
 	known, _ := c.Factory.Dirs.OpenPlane("") // it only helps to choose among several keys
 	signer, done, err := opts.keySource(c).Open(c.Call, known)
 	if err != nil {
 		return err
 	}
 	defer done()
-	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: chosenKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
+	s := team.Deps{Printer: c, Dirs: c.Factory.Dirs, Key: borrowedSigningKey{signer, c.Call}, DepotClient: c.Factory.DepotClient}
 	return keyring.WithTriedKey(team.FetchInvitedTeam(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
-// chosenKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
-type chosenKey struct {
+// borrowedSigningKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
+type borrowedSigningKey struct {
 	signer ssh.Signer
 	call   *command.Call
 }
 
-func (k chosenKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
-func (k chosenKey) Close()                            {}
+func (k borrowedSigningKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+func (k borrowedSigningKey) Close()                            {}
 
-func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
+func (k borrowedSigningKey) Sign(message []byte, namespace string) ([]byte, error) {
 	if keyring.NeedsTouch(k.signer) {
 		k.call.Notef("touch your security key to read the team's directory")
 	}
 	return artifact.Sign(message, k.signer, namespace)
 }
 
-// confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
-func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
+// fetchAndAcceptTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
+func (opts *LoginOptions) fetchAndAcceptTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
 	c.Factory.MarkHintPlaneUnknown()
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
@@ -66,7 +66,7 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 		return nil, err
 	}
 
-	if err := opts.FetchDirectory(ctx, c, dir); err != nil {
+	if err := opts.FetchTeamDirectory(ctx, c, dir); err != nil {
 		return nil, err
 	}
 
@@ -81,15 +81,15 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 			WithHint("ask an administrator to run: fleet team save --all")
 	}
 
-	opts.url = cmp.Or(opts.url, v.Settings.Plane)
-	opts.Pin = v.Settings.Pin
+	opts.planeURLArg = cmp.Or(opts.planeURLArg, v.Settings.Plane)
+	opts.CAPin = v.Settings.Pin
 	known, _ := dirs.OpenPlane(v.Settings.Plane) // the login reports a damaged one
 	return accepted, team.CheckOneTeam(dirs, known, dir, id)
 }
 
 // joinTeam runs after a login with a team's invitation. It selects the team, and makes the team's links use the key
 // from --key.
-func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.Accepted) error {
+func (opts *LoginOptions) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.Accepted) error {
 	v := &accepted.View
 	p, err := c.Factory.Dirs.OpenPlane(url)
 	if err != nil {
@@ -121,9 +121,9 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 	return nil
 }
 
-// hasBegunReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
+// hasBegunKeyReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
 // invitation, so that only removing the old key remains.
-func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
+func hasBegunKeyReplacement(c *factory.Call, invite invitation.Invitation) bool {
 	if invite.ReplacedKey == "" || invite.Directory == nil {
 		return false
 	}

@@ -17,11 +17,11 @@ import (
 )
 
 type personAddOptions struct {
-	name    string
-	role    string
-	roleSet bool
-	expires time.Duration
-	out     secretOutput
+	name               string
+	role               string
+	roleSet            bool
+	invitationLifetime time.Duration
+	invitationOutput   secretOutput
 }
 
 func personAddCommand() *command.Command {
@@ -34,8 +34,8 @@ func personAddCommand() *command.Command {
 		UsageErrorHint: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
 		Flags: command.Flags{
 			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").TrackSet(&opts.roleSet),
-			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
-			opts.out.flag(),
+			command.Duration(&opts.invitationLifetime, "expires", 0, "the invitation expires after `D`"),
+			opts.invitationOutput.flag(),
 		},
 		MinArgs:    1,
 		MaxArgs:    1,
@@ -51,7 +51,7 @@ func (o personAddOptions) check(c *command.Call) error {
 	case !wire.IsRole(o.role):
 		return fault.Usagef("--role must be member, operator or owner, not %q", o.role)
 	}
-	return o.out.check(c)
+	return o.invitationOutput.check(c)
 }
 
 func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) error {
@@ -63,22 +63,22 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 		return err
 	}
 
-	role, err := opts.roleAfterLogin(ctx, client)
+	role, err := opts.roleAfterInvitation(ctx, client)
 	if err != nil {
 		return err
 	}
 
-	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.expires.Seconds()})
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.invitationLifetime.Seconds()})
 	if err != nil {
 		return err
 	}
 
-	if err := opts.out.write(c.Call, invited.Invitation); err != nil {
+	if err := opts.invitationOutput.write(c.Call, invited.Invitation); err != nil {
 		return err
 	}
 
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Display())
-	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
+	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), formatCAPinFlag(plane.RootsPEM()), command.Quote(opts.invitationOutput.path))
 	if v := plane.Team(); v.Mode().InDepot() {
 		c.Notef("This does not grant access to the team's machines. To grant it, run: fleet team add %s --key FILE --invite %s",
 			invited.Name, team.UnusedInviteFileName(invited.Name))
@@ -92,9 +92,9 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 	return nil
 }
 
-// roleAfterLogin returns the role that the user has after using the invitation. An invitation never lowers a role,
+// roleAfterInvitation returns the role that the user has after using the invitation. An invitation never lowers a role,
 // so it is an error if --role asks for that.
-func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclient.Client) (string, error) {
+func (o personAddOptions) roleAfterInvitation(ctx context.Context, client *planeclient.Client) (string, error) {
 	person, err := client.Person(ctx, o.name)
 	switch {
 	case err != nil && fault.Of(err).ExitStatus == fault.NotFound:
@@ -111,9 +111,9 @@ func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclien
 	return person.Role, nil
 }
 
-// pinFlag returns the --ca-pin flag that a user needs for their first login to this plane. It returns "" if
+// formatCAPinFlag returns the --ca-pin flag that a user needs for their first login to this plane. It returns "" if
 // the plane has a publicly trusted certificate.
-func pinFlag(rootsPEM string) string {
+func formatCAPinFlag(rootsPEM string) string {
 	block, _ := pem.Decode([]byte(rootsPEM))
 	if block == nil {
 		return ""

@@ -52,7 +52,7 @@ func runPersonKeyAdd(ctx context.Context, c *factory.Call, opts personKeyAddOpti
 		return err
 	}
 
-	change, err := client.AddKey(ctx, opts.name, key)
+	change, err := client.AddPersonKey(ctx, opts.name, key)
 	if err != nil {
 		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}

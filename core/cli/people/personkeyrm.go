@@ -41,7 +41,7 @@ func runPersonKeyRm(ctx context.Context, c *factory.Call, opts personKeyRmOption
 		return err
 	}
 
-	change, err := client.RemoveKey(ctx, opts.name, opts.fingerprint)
+	change, err := client.RemovePersonKey(ctx, opts.name, opts.fingerprint)
 	if err != nil {
 		return err
 	}

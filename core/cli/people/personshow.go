@@ -43,10 +43,10 @@ func runPersonShow(ctx context.Context, c *factory.Call, opts personOptions) err
 	if c.WantsJSON() {
 		return c.PrintJSON(person)
 	}
-	return describePerson(c.Stdout, person)
+	return printPerson(c.Stdout, person)
 }
 
-func describePerson(out *command.Text, p wire.Person) error {
+func printPerson(out *command.Text, p wire.Person) error {
 	w, flush := out.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("name", "%s", phrase.Sanitize(p.Name))

@@ -15,9 +15,9 @@ import (
 )
 
 type personUnlockOptions struct {
-	name     string
-	since    string   // in the format of planeops.ParseSince
-	keepKeys []string // fingerprints
+	name             string
+	removeKeysSince  string   // in the format of planeops.ParseSince
+	keepFingerprints []string // fingerprints
 }
 
 func personUnlockCommand() *command.Command {
@@ -33,8 +33,8 @@ before it unlocks the user. Use --keep to keep specific keys anyway.
 --since also works for a user who is not locked. In that case it also revokes tokens created
 after that time, and their pending invitations.`,
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.since, "since", "", "remove keys added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
-			command.Strings(&opts.keepKeys, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
+			command.String(&opts.removeKeysSince, "since", "", "remove keys added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Strings(&opts.keepFingerprints, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
 		),
 		MinArgs:    1,
 		MaxArgs:    1,
@@ -43,21 +43,21 @@ after that time, and their pending invitations.`,
 	}
 }
 
-// check validates the options. It returns the time that --since names, or the zero time without that flag.
-func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
+// checkAndParseSince validates the options. It returns the time that --since names, or the zero time without that flag.
+func (o personUnlockOptions) checkAndParseSince(now time.Time) (since time.Time, err error) {
 	if err := checkName(o.name); err != nil {
 		return since, err
 	}
 
-	since, err = planeops.ParseSince(o.since, now)
+	since, err = planeops.ParseSince(o.removeKeysSince, now)
 	switch {
 	case err != nil:
 		return since, err
-	case len(o.keepKeys) > 0 && since.IsZero():
+	case len(o.keepFingerprints) > 0 && since.IsZero():
 		return since, fault.Usagef("--keep needs --since")
 	}
 
-	for _, fingerprint := range o.keepKeys {
+	for _, fingerprint := range o.keepFingerprints {
 		if err := checkFingerprint(fingerprint, o.name); err != nil {
 			return since, err
 		}
@@ -67,7 +67,7 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 }
 
 func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOptions) error {
-	since, err := opts.check(time.Now())
+	since, err := opts.checkAndParseSince(time.Now())
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 	if err != nil {
 		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
-	change, err := unlockPerson(ctx, client, opts.name, since, opts.keepKeys)
+	change, err := unlockPerson(ctx, client, opts.name, since, opts.keepFingerprints)
 	if err != nil {
 		return planeops.ExplainUnknownPerson(ctx, client, opts.name, err)
 	}
@@ -98,7 +98,7 @@ func unlockPerson(ctx context.Context, client *planeclient.Client, name string, 
 	if since.IsZero() {
 		return client.UnlockPerson(ctx, name)
 	}
-	change, err := client.UnlockPersonSince(ctx, name, since, keep)
+	change, err := client.UnlockAndRemoveNewKeys(ctx, name, since, keep)
 	if f := fault.Of(err); f != nil && f.ExitStatus == fault.NotFound && personExists(ctx, client, name) {
 		return change, fault.New(fault.Refused, wire.CodeConflict, "this plane is too old for --since; nothing was changed").
 			WithHint("remove the keys with fleet person key rm %s FINGERPRINT, and then run fleet person unlock %s", name, name)

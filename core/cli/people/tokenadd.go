@@ -20,7 +20,7 @@ var tokenScopes = []string{"read", "rotate", "order", "logs"}
 type tokenAddOptions struct {
 	name       string
 	scopeLists []string // each is a comma-separated list
-	expires    time.Duration
+	lifetime   time.Duration
 	out        secretOutput
 }
 
@@ -32,7 +32,7 @@ func tokenAddCommand() *command.Command {
 		Summary:   "create a token, and write its secret to --out",
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.scopeLists, "scope", "`SCOPE`: read, rotate, order or logs; for several, use commas or repeat the flag"),
-			command.Duration(&opts.expires, "expires", 0, "the token expires after `D`"),
+			command.Duration(&opts.lifetime, "expires", 0, "the token expires after `D`"),
 			opts.out.flag(),
 		),
 		MinArgs:    1,
@@ -63,7 +63,7 @@ func (o tokenAddOptions) check(c *command.Call) error {
 		}
 	}
 
-	if o.expires <= 0 {
+	if o.lifetime <= 0 {
 		return fault.Usagef("a token needs --expires")
 	}
 
@@ -79,7 +79,7 @@ func runTokenAdd(ctx context.Context, c *factory.Call, opts tokenAddOptions) err
 		return err
 	}
 
-	created, err := client.CreateToken(ctx, wire.TokenRequest{Name: opts.name, Scopes: opts.scopes(), ExpiresS: opts.expires.Seconds()})
+	created, err := client.CreateToken(ctx, wire.TokenRequest{Name: opts.name, Scopes: opts.scopes(), ExpiresS: opts.lifetime.Seconds()})
 	if err != nil {
 		return err
 	}

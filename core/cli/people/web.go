@@ -90,6 +90,6 @@ func requestWebLink(ctx context.Context, client *planeclient.Client) (wire.WebLi
 			certificate = conn.ConnectionState().PeerCertificates[0]
 		}
 	}}
-	link, err := client.WebLink(httptrace.WithClientTrace(ctx, trace))
+	link, err := client.CreateSignInLink(httptrace.WithClientTrace(ctx, trace))
 	return link, certificate, err
 }

@@ -14,9 +14,9 @@ import (
 // whoamiDoc is the plane's response plus details that only this workstation knows.
 type whoamiDoc struct {
 	wire.Whoami
-	IdentityFrom string   `json:"identity_from,omitempty"`
-	KeyFrom      string   `json:"key_from,omitempty"`
-	OtherPlanes  []string `json:"other_planes,omitempty"`
+	IdentitySource string   `json:"identity_from,omitempty"`
+	KeySource      string   `json:"key_from,omitempty"`
+	OtherPlaneURLs []string `json:"other_planes,omitempty"`
 }
 
 func whoamiCommand() *command.Command {
@@ -45,7 +45,7 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 	others := slices.DeleteFunc(f.Dirs.KnownPlanes(), func(url string) bool { return url == p.URL() })
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami
-		return c.PrintJSON(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom, OtherPlanes: others})
+		return c.PrintJSON(whoamiDoc{Whoami: who, IdentitySource: identityFrom, KeySource: keyFrom, OtherPlaneURLs: others})
 	}
 
 	rights := who.Role

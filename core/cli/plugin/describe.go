@@ -23,7 +23,7 @@ func describeCommand(b installenv.Build) *command.Command {
 }
 
 func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	path, found, err := pluginPath(e, c.Arg(0))
+	path, found, err := resolvePlugin(e, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	var d sdk.Description
 	if found != nil && found.LockEntry.FileName != "" {
 		d = found.LockEntry.Description // the lock file contains the description, so the plugin does not have to run
-	} else if d, _, err = e.Catalog.DescribeAndHash(ctx, path); err != nil {
+	} else if d, _, err = e.PluginCatalog.DescribeAndHash(ctx, path); err != nil {
 		return err
 	}
 

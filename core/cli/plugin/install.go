@@ -14,7 +14,7 @@ import (
 )
 
 type installOptions struct {
-	system bool
+	systemWide bool
 }
 
 func installCommand(b installenv.Build) *command.Command {
@@ -31,13 +31,13 @@ able to run on this workstation. Pass all builds in a single command, because th
 previously installed ones.`,
 		MinArgs: 1,
 		MaxArgs: -1,
-		Flags:   command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this workstation; requires root")),
+		Flags:   command.JSONFlags(false).With(command.Bool(&opts.systemWide, systemFlag, "install for all users of this workstation; requires root")),
 		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, b, c) }),
 	}
 }
 
 func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *factory.Call) error {
-	plugins, err := catalogToChange(b, c, opts.system)
+	plugins, err := userOrSystemCatalog(b, c, opts.systemWide)
 	if err != nil {
 		return err
 	}

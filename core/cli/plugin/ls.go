@@ -26,7 +26,7 @@ func listCommand(b installenv.Build) *command.Command {
 var nonPluginPrograms = []string{"fleet-host", "fleet-plugins"}
 
 func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
-	doc, err := e.Catalog.List()
+	doc, err := e.PluginCatalog.List()
 	if err != nil {
 		return fmt.Errorf("cannot list plugins: %w", err)
 	}

@@ -37,21 +37,21 @@ transport for many hosts, add a rule to ~/.config/fleet/config.toml:
 
 PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
-			listCommand(b), installCommand(b), removeCommand(b), describeCommand(b), testCommand(b), relayCommand(),
+			listCommand(b), installCommand(b), removeCommand(b), describeCommand(b), testCommand(b), tcpRelayCommand(),
 		},
 	}
 }
 
 const systemFlag = "system"
 
-// catalogToChange returns the user's plugin catalog, or the system-wide catalog if --system is set.
-func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
+// userOrSystemCatalog returns the user's plugin catalog, or the system-wide catalog if --system is set.
+func userOrSystemCatalog(b installenv.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
 	if !system {
 		e, err := installenv.New(b, c)
 		if err != nil {
 			return nil, err
 		}
-		return e.Catalog, nil
+		return e.PluginCatalog, nil
 	}
 
 	if os.Geteuid() != 0 {
@@ -69,12 +69,12 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 	return plugins, nil
 }
 
-// pluginPath resolves a path or a plugin name to the plugin's executable.
-func pluginPath(e *installenv.Env, what string) (path string, found *plugin.Candidate, err error) {
+// resolvePlugin resolves a path or a plugin name to the plugin's executable.
+func resolvePlugin(e *installenv.Env, what string) (path string, found *plugin.Candidate, err error) {
 	if strings.ContainsRune(what, filepath.Separator) {
 		path, err = filepath.Abs(what)
 		return path, nil, err
 	}
-	f, err := e.Catalog.LookupByAnyName(what)
+	f, err := e.PluginCatalog.LookupByAnyName(what)
 	return f.Path, &f, err
 }

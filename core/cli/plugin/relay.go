@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-func relayCommand() *command.Command {
+func tcpRelayCommand() *command.Command {
 	return &command.Command{
 		Name:      "relay",
 		ArgsUsage: "HOST PORT",
@@ -17,12 +17,12 @@ func relayCommand() *command.Command {
 		MinArgs:   2,
 		MaxArgs:   2,
 		Hidden:    true,
-		Run:       runRelay,
+		Run:       pipeStdioToTCP,
 	}
 }
 
-// runRelay connects standard input and output to a TCP address, as an SSH proxy command does.
-func runRelay(ctx context.Context, c *command.Call) error {
+// pipeStdioToTCP connects standard input and output to a TCP address, as an SSH proxy command does.
+func pipeStdioToTCP(ctx context.Context, c *command.Call) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(c.Arg(0), c.Arg(1)))
 	if err != nil {
 		return fault.New(fault.Unreachable, "unreachable", "%w", err)

@@ -9,8 +9,8 @@ import (
 )
 
 type removeOptions struct {
-	plugin string
-	system bool
+	plugin     string
+	systemWide bool
 }
 
 func removeCommand(b installenv.Build) *command.Command {
@@ -22,13 +22,13 @@ func removeCommand(b installenv.Build) *command.Command {
 		MinArgs:    1,
 		MaxArgs:    1,
 		Positional: []*string{&opts.plugin},
-		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
+		Flags:      command.Flags{command.Bool(&opts.systemWide, systemFlag, "remove a plugin that is installed for all users; needs root")},
 		Run:        factory.AdaptRun(func(_ context.Context, c *factory.Call) error { return opts.run(b, c) }),
 	})
 }
 
 func (opts *removeOptions) run(b installenv.Build, c *factory.Call) error {
-	plugins, err := catalogToChange(b, c, opts.system)
+	plugins, err := userOrSystemCatalog(b, c, opts.systemWide)
 	if err != nil {
 		return err
 	}

@@ -21,10 +21,10 @@ import (
 )
 
 type testOptions struct {
-	plugin      string
-	destination installenv.Destination
-	host        string
-	scope       string
+	plugin       string
+	destination  installenv.DestinationOptions
+	host         string
+	serviceScope string
 }
 
 func testCommand(b installenv.Build) *command.Command {
@@ -47,20 +47,20 @@ provides, and receives the values of --transport-option.`,
 		Positional: []*string{&opts.plugin},
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.Flags(), command.Flags{
 			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
-			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
+			command.String(&opts.serviceScope, "scope", "", "`SCOPE` of the test service: user or system"),
 		}),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	path, _, err := pluginPath(e, opts.plugin)
+	path, _, err := resolvePlugin(e, opts.plugin)
 	if err != nil {
 		return err
 	}
 
-	o := install.Options{Host: opts.host, SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.scope}
-	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
+	o := install.Options{Host: opts.host, SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope}
+	if o.Confirm, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 		return err
 	}
 
@@ -89,7 +89,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	return printTest(e, doc)
+	return reportTestResults(e, doc)
 }
 
 // testLocally runs the read-only conformance checks for a plugin on this workstation.
@@ -99,7 +99,7 @@ func testLocally(ctx context.Context, e *installenv.Env, path string, options ma
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.Catalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
+	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{Host: &localhost.Host{HostFacts: facts}, StartJumpHosts: startTestJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options})
 }
 
 // testOverSSH tests a plugin on a machine over SSH.
@@ -116,10 +116,10 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	}
 
 	show := installenv.ShowProgress(e.Call.Call, in)
-	defer show.Done()
+	defer show.Erase()
 
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		in.AskHostKey = show.AskHostKey(e.Call.Call)
+		in.AskHostKey = show.HostKeyPrompt(e.Call.Call)
 	}
 
 	t, err := in.Tryout(ctx, o)
@@ -128,8 +128,8 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	}
 	defer t.Close()
 
-	return e.Catalog.RunConformanceTests(ctx, path, plugin.TestHost{
-		Name: o.Host, Host: t.Host(), StartJumpHosts: startJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
+	return e.PluginCatalog.RunConformanceTests(ctx, path, plugin.TestHost{
+		Name: o.Host, Host: t.Host(), StartJumpHosts: startTestJumpHosts, ProxyCommand: relayProxyCommand, TransportOptions: options,
 		PrepareTestService: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.ChooseScopeFor(ctx, m); err != nil {
 				return env, err
@@ -154,8 +154,8 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 	})
 }
 
-// startJumpHosts starts jump hosts to test a transport plugin.
-func startJumpHosts() (plugin.JumpHosts, error) {
+// startTestJumpHosts starts jump hosts to test a transport plugin.
+func startTestJumpHosts() (plugin.JumpHosts, error) {
 	h, err := hops.New(2)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
@@ -163,7 +163,7 @@ func startJumpHosts() (plugin.JumpHosts, error) {
 	return h, nil
 }
 
-// relayProxyCommand returns an SSH proxyCommand that connects to the host and port through this program.
+// relayProxyCommand returns an SSH ProxyCommand that connects to the host and port through this program.
 func relayProxyCommand(host string, port int) string {
 	self, err := os.Executable()
 	if err != nil {
@@ -172,7 +172,7 @@ func relayProxyCommand(host string, port int) string {
 	return fmt.Sprintf("'%s' plugin relay '%s' %d", strings.ReplaceAll(self, "'", `'\''`), host, port)
 }
 
-func printTest(e *installenv.Env, doc plugin.TestDoc) error {
+func reportTestResults(e *installenv.Env, doc plugin.TestDoc) error {
 	if e.Call.WantsJSON() {
 		if err := e.Call.PrintJSON(doc); err != nil {
 			return err

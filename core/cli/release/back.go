@@ -17,16 +17,16 @@ import (
 )
 
 type backOptions struct {
-	name, signKey string
-	to            string
-	window        orderspec.Window
+	releaseName, signKeyFile string
+	toVersion                string
+	window                   orderspec.Window
 	selectOptions
 	planOptions
 }
 
 func backCommand(via reach.Reach) *command.Command {
 	opts := new(backOptions)
-	opts.Many = true
+	opts.PrefixOutput = true
 	return &command.Command{
 		Name:      "back",
 		ArgsUsage: "NAME [MACHINE…|SELECTOR]",
@@ -55,33 +55,33 @@ their window.
 fleet follows the orders like fleet run, with the same output and exit codes.`,
 		MinArgs:    1,
 		MaxArgs:    -1,
-		Positional: []*string{&opts.name},
+		Positional: []*string{&opts.releaseName},
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(opts.planFlags()...).With(
-			command.String(&opts.to, "to", "", "install this good `VERSION` on the selected machines, for example after a hotfix"),
+			command.String(&opts.toVersion, "to", "", "install this good `VERSION` on the selected machines, for example after a hotfix"),
 			windowFlag(&opts.window),
-			keyring.SignKeyFlag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.Group), checkWindow(opts.window)); err != nil {
+			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.GroupOutput), checkWindow(opts.window)); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o openReleases) error { return runBack(ctx, c.Call, o, opts) })
+			return withReleases(ctx, c, via, opts.signKeyFile, c.Args[:1], func(o loadedReleases) error { return runRollback(ctx, c.Call, o, opts) })
 		}),
 	}
 }
 
 func (opts *backOptions) chooseRollback(r *history.Release, typed *history.Selection) (planner.Rollback, error) {
 	switch {
-	case opts.to == "":
+	case opts.toVersion == "":
 		return planner.ChooseRollback(r, typed)
 	case typed == nil:
 		return planner.Rollback{}, fault.Usagef("--to needs MACHINE, --selector or --all")
 	}
-	return planner.ChooseRollbackTo(r, opts.to, *typed)
+	return planner.ChooseRollbackTo(r, opts.toVersion, *typed)
 }
 
-func runBack(ctx context.Context, c *command.Call, o openReleases, opts *backOptions) error {
-	r := o.snapshot.Release(opts.name)
+func runRollback(ctx context.Context, c *command.Call, o loadedReleases, opts *backOptions) error {
+	r := o.snapshot.Release(opts.releaseName)
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func runBack(ctx context.Context, c *command.Call, o openReleases, opts *backOpt
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	if pending := planner.PendingRollback(r, typed, opts.to); pending != nil && opts.window.DailySet {
+	if pending := planner.PendingRollback(r, typed, opts.toVersion); pending != nil && opts.window.DailySet {
 		plan, err := o.snapshot.PlanNewWindow(ctx, r, pending, opts.window)
 		if err != nil {
 			return err

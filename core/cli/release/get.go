@@ -14,8 +14,8 @@ import (
 )
 
 type getOptions struct {
-	version, dir, signKey string
-	entries               bool
+	nameAndVersion, outputDir, signKeyFile string
+	withPerMachineFiles                    bool
 }
 
 func getCommand(via reach.Reach) *command.Command {
@@ -34,17 +34,17 @@ func getCommand(via reach.Reach) *command.Command {
 Variables and input are not written. This command requires a member with full access.`,
 		MinArgs:    2,
 		MaxArgs:    2,
-		Positional: []*string{&opts.version, &opts.dir},
+		Positional: []*string{&opts.nameAndVersion, &opts.outputDir},
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.entries, "entries", "also write the per-machine files from --each, which often contain secrets"),
-			keyring.SignKeyFlag(&opts.signKey),
+			command.Bool(&opts.withPerMachineFiles, "entries", "also write the per-machine files from --each, which often contain secrets"),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			name, version, named := strings.Cut(opts.version, "=")
-			if (named && version == "") || opts.dir == "" {
+			name, version, named := strings.Cut(opts.nameAndVersion, "=")
+			if (named && version == "") || opts.outputDir == "" {
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
-			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o openReleases) error {
+			return withReleases(ctx, c, via, opts.signKeyFile, []string{name}, func(o loadedReleases) error {
 				return runGet(ctx, c.Call, o.snapshot, o.snapshot.Release(name), version, opts)
 			})
 		}),
@@ -56,7 +56,7 @@ func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r 
 		return err
 	}
 
-	mark, err := snapshot.Export(ctx, r, version, opts.dir, opts.entries)
+	mark, err := snapshot.Export(ctx, r, version, opts.outputDir, opts.withPerMachineFiles)
 	if err != nil {
 		return err
 	}
@@ -64,6 +64,6 @@ func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r 
 		return c.PrintJSON(newChangeDoc(mark))
 	}
 
-	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.dir)
+	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.outputDir)
 	return err
 }

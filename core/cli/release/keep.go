@@ -14,7 +14,7 @@ import (
 )
 
 func keepCommand(via reach.Reach) *command.Command {
-	opts := new(changeOptions)
+	opts := new(removeOrKeepOptions)
 	return &command.Command{
 		Name:      "keep",
 		ArgsUsage: "NAME",
@@ -30,16 +30,16 @@ access can use this command to sign that the version is still good.
 If you do not trust the version, use fleet release back instead.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.name},
+		Positional: []*string{&opts.releaseName},
 		Flags:      opts.flags(),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runKeep(ctx, c.Call, o.snapshot, opts) })
+			return withReleases(ctx, c, via, opts.signKeyFile, c.Args, func(o loadedReleases) error { return runKeepHeldVersions(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }
 
-func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *changeOptions) error {
-	r := snapshot.Release(opts.name)
+func runKeepHeldVersions(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *removeOrKeepOptions) error {
+	r := snapshot.Release(opts.releaseName)
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, o
 		}
 
 		steps, err := snapshot.Keep(ctx, r)
-		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{ShowWithheld: true})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{ShowWithheldSecrets: true})
 		if err != nil {
 			return err
 		}

@@ -54,22 +54,22 @@ each machine reported.`,
 		MaxArgs: -1,
 		Flags:   command.ListFlags(),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
+			err := releasecmd.WithRetryingClient(c, via, "", func(client *batchcmd.Client) error {
 				snapshot, err := release.OpenForListing(ctx, client.Batches, c.Args...)
 				if err != nil {
 					return err
 				}
-				return runLs(ctx, c.Call, openReleases{client, snapshot})
+				return runLs(ctx, c.Call, loadedReleases{client, snapshot})
 			})
-			if lacksTeam(c, err) {
-				return listReported(ctx, c)
+			if isJobWithoutTeamAccess(c, err) {
+				return printReportedReleases(ctx, c)
 			}
 			return err
 		}),
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, o openReleases) error {
+func runLs(ctx context.Context, c *command.Call, o loadedReleases) error {
 	list, err := o.snapshot.Diagnose(ctx)
 	o.snapshot.WarnOfSkippedInRings(ctx, list)
 	switch {
@@ -161,7 +161,7 @@ func machineTable(r planner.Summary) *termtable.Grid {
 		if m.Version != "" {
 			has = r.Name + "=" + m.Version
 		}
-		table.Add(termtable.Cell{Text: m.Name}, termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)}, termtable.Cell{Text: has},
+		table.Add(termtable.Cell{Text: m.Name}, termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOfState(m.Presence)}, termtable.Cell{Text: has},
 			termtable.Cell{Text: m.State, Shade: shadeByState[m.State]}, termtable.Cell{Text: cmp.Or(m.Why, "-")})
 	}
 	return table
@@ -181,17 +181,17 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 		lines = append(lines, phrase.Sanitize(what+" "+history.DescribeState(v.State)+nextStepHint(v)))
 	}
 
-	for _, g := range groupMachines(r) {
+	for _, g := range groupNonCurrentMachines(r) {
 		if withMachines {
-			lines = append(lines, r.Name+": "+g.description+": "+phrase.JoinNamesTruncated(g.names))
+			lines = append(lines, r.Name+": "+g.stateAndCause+": "+phrase.JoinNamesTruncated(g.names))
 		}
 	}
 
 	if withMachines {
-		lines = append(lines, versionsInUse(r)...)
+		lines = append(lines, offTargetVersionLines(r)...)
 	}
 
-	lines = append(lines, remedies(caller, r)...)
+	lines = append(lines, adviceLines(caller, r)...)
 	if len(lines) > 0 {
 		c.Stdout.Printf("\n")
 	}
@@ -201,9 +201,9 @@ func printAttention(c *command.Call, caller advice.Caller, r planner.Summary, wi
 	}
 }
 
-// versionsInUse returns a line for each version that machines run instead of their target, because the table shows only
+// offTargetVersionLines returns a line for each version that machines run instead of their target, because the table shows only
 // targets.
-func versionsInUse(r planner.Summary) (lines []string) {
+func offTargetVersionLines(r planner.Summary) (lines []string) {
 	names := map[string][]string{}
 	for _, m := range r.Machines {
 		if m.Version != "" && m.Version != m.Target {
@@ -227,8 +227,8 @@ func nextStepHint(v *planner.VersionSummary) string {
 	return ""
 }
 
-// remedies returns the same advice for a release as the overview does, minus the suggestion to run fleet release ls.
-func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
+// adviceLines returns the same advice for a release as the overview does, minus the suggestion to run fleet release ls.
+func adviceLines(caller advice.Caller, r planner.Summary) (lines []string) {
 	self := remedy.Inspect("", "release", "ls", r.Name)
 	for _, item := range advice.ForRelease(caller, r) {
 		item.Steps = slices.DeleteFunc(item.Steps, func(s remedy.Step) bool { return s == self })
@@ -240,12 +240,12 @@ func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
 }
 
 type machineGroup struct {
-	description string
-	names       []string
+	stateAndCause string
+	names         []string
 }
 
-// groupMachines returns the machines that are not current, by state and cause.
-func groupMachines(r planner.Summary) (groups []machineGroup) {
+// groupNonCurrentMachines returns the machines that are not current, by state and cause.
+func groupNonCurrentMachines(r planner.Summary) (groups []machineGroup) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
 		if m.State == releasestate.Current && m.Why == "" {
@@ -262,7 +262,7 @@ func groupMachines(r planner.Summary) (groups []machineGroup) {
 
 		if _, has := index[description]; !has {
 			index[description] = len(groups)
-			groups = append(groups, machineGroup{description: description})
+			groups = append(groups, machineGroup{stateAndCause: description})
 		}
 
 		g := &groups[index[description]]

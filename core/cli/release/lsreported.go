@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// reportedDoc is the subset of listDoc that the plane alone can supply, for callers that cannot read the team's
+// reportedReleasesDoc is the subset of listDoc that the plane alone can supply, for callers that cannot read the team's
 // releases.
-type reportedDoc struct {
+type reportedReleasesDoc struct {
 	Schema   string            `json:"schema"`
 	Releases []reportedRelease `json:"releases"`
 }
@@ -28,17 +28,17 @@ type reportedRelease struct {
 }
 
 type reportedMachine struct {
-	ID       string `json:"id"`
-	Name     string `json:"name"`
-	Presence string `json:"presence"`
-	State    string `json:"state,omitempty"` // releasestate.Unhealthy or empty
-	Version  string `json:"version"`
+	ID             string `json:"id"`
+	Name           string `json:"name"`
+	Presence       string `json:"presence"`
+	HealthState    string `json:"state,omitempty"` // releasestate.Unhealthy or empty
+	ReleaseVersion string `json:"version"`
 	wire.MachineRef
 }
 
-// lacksTeam reports whether err means that the caller, a token or a limited key, has no access to the team's releases.
+// isJobWithoutTeamAccess reports whether err means that the caller, a token or a limited key, has no access to the team's releases.
 // fleet release ls then shows what the machines reported instead.
-func lacksTeam(c *factory.Call, err error) bool {
+func isJobWithoutTeamAccess(c *factory.Call, err error) bool {
 	codes := []string{"no_team", "no_team_key", "no_depot", "team_not_upgraded"}
 	if !slices.Contains(codes, fault.CodeOf(err)) {
 		return false
@@ -47,8 +47,8 @@ func lacksTeam(c *factory.Call, err error) bool {
 	return c.Factory.Identity.HasAutomationToken() || (err == nil && p.Login().HasLimitedKey())
 }
 
-// listReported prints the versions that machines have reported to the plane.
-func listReported(ctx context.Context, c *factory.Call) error {
+// printReportedReleases prints the versions that machines have reported to the plane.
+func printReportedReleases(ctx context.Context, c *factory.Call) error {
 	p, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
@@ -67,13 +67,13 @@ func listReported(ctx context.Context, c *factory.Call) error {
 	}
 
 	if c.WantsJSON() {
-		return command.PrintJSONList(c.Call, reportedDoc{schemaReleases, list}, list)
+		return command.PrintJSONList(c.Call, reportedReleasesDoc{schemaReleases, list}, list)
 	}
 
 	table := &termtable.Grid{Header: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, TruncatableColumns: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
-			table.Add(termtable.PlainCells(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
+			table.Add(termtable.PlainCells(m.Name, m.Presence, r.Name+"="+m.ReleaseVersion, m.HealthState)...)
 		}
 	}
 
@@ -89,9 +89,9 @@ func groupByRelease(machines []wire.ReleaseMachine, names []string) []reportedRe
 			if has.IsRemoval() || (len(names) > 0 && !slices.Contains(names, has.Name)) {
 				continue
 			}
-			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
+			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, ReleaseVersion: has.Version, MachineRef: wire.NewMachineRef(m.ID, m.Name)}
 			if has.Unhealthy {
-				one.State = releasestate.Unhealthy
+				one.HealthState = releasestate.Unhealthy
 			}
 			having[has.Name] = append(having[has.Name], one)
 		}

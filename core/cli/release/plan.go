@@ -22,7 +22,7 @@ func (opts *planOptions) planFlags() command.Flags {
 		command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 		releasecmd.YesFlag(&opts.yes),
 		command.Bool(&opts.Detach, "detach", "print the batch ID and do not wait"),
-		fanout.GroupOutputFlag(&opts.Group),
+		fanout.GroupOutputFlag(&opts.GroupOutput),
 	}
 }
 
@@ -33,7 +33,7 @@ type planSummary struct {
 }
 
 // showAndApply shows a plan. Unless the command is a dry run, it then applies the plan and follows the orders.
-func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o openReleases, plan *release.Plan, head planSummary) error {
+func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o loadedReleases, plan *release.Plan, head planSummary) error {
 	if !opts.dryRun && !c.WantsJSON() {
 		c.Notef("%s", head.applyText)
 	}
@@ -43,12 +43,12 @@ func (opts *planOptions) showAndApply(ctx context.Context, c *command.Call, o op
 		return cmp.Or(printDryRun(c, plan, head), releasecmd.DryRunError(plan))
 	}
 
-	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
+	sent, err := releasecmd.ConfirmAndApply(ctx, c, plan, opts.yes)
 	if err != nil {
-		return o.client.Abandon(sent.Batch, sent.Targets, err)
+		return o.client.ReportAbandoned(sent.Batch, sent.Targets, err)
 	}
 
-	return releasecmd.Follow(ctx, o.client, o.snapshot, sent, opts.FollowOptions)
+	return releasecmd.FollowAndConclude(ctx, o.client, o.snapshot, sent, opts.FollowOptions)
 }
 
 func printDryRun(c *command.Call, plan *release.Plan, head planSummary) error {

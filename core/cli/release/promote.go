@@ -20,17 +20,17 @@ import (
 )
 
 type promoteOptions struct {
-	version, signKey string
-	withEach         bool
-	pacing           batchcmd.Pacing
-	window           orderspec.Window
+	nameAndVersion, signKeyFile string
+	sendEachToUnconfirmed       bool
+	pacing                      batchcmd.PacingOptions
+	window                      orderspec.Window
 	selectOptions
 	planOptions
 }
 
 func promoteCommand(via reach.Reach) *command.Command {
 	opts := new(promoteOptions)
-	opts.Many = true
+	opts.PrefixOutput = true
 	return &command.Command{
 		Name:      "promote",
 		ArgsUsage: "NAME=VERSION [MACHINE…|SELECTOR]",
@@ -49,28 +49,28 @@ publish the version again with more machines selected. fleet follows the orders 
 with the same output and exit codes.`,
 		MinArgs:    1,
 		MaxArgs:    -1,
-		Positional: []*string{&opts.version},
+		Positional: []*string{&opts.nameAndVersion},
 		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().InHelpSection("pacing"),
 			batchcmd.WindowFlags(&opts.window).InHelpSection("scheduling"), opts.planFlags()).With(
-			batchcmd.WithEachFlag(&opts.withEach),
-			keyring.SignKeyFlag(&opts.signKey),
+			batchcmd.WithEachFlag(&opts.sendEachToUnconfirmed),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.Group), opts.pacing.Check()); err != nil {
+			if err := cmp.Or(fanout.CheckGroupFlag(c.Call, opts.GroupOutput), opts.pacing.Check()); err != nil {
 				return err
 			}
-			name, version, _ := strings.Cut(opts.version, "=")
+			name, version, _ := strings.Cut(opts.nameAndVersion, "=")
 			if version == "" {
 				return fault.Usagef("specify the version as NAME=VERSION, such as till=v5")
 			}
-			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o openReleases) error {
+			return withReleases(ctx, c, via, opts.signKeyFile, []string{name}, func(o loadedReleases) error {
 				return runPromote(ctx, c.Call, o, o.snapshot.Release(name), version, opts)
 			})
 		}),
 	}
 }
 
-func runPromote(ctx context.Context, c *command.Call, o openReleases, r *history.Release, version string, opts *promoteOptions) error {
+func runPromote(ctx context.Context, c *command.Call, o loadedReleases, r *history.Release, version string, opts *promoteOptions) error {
 	typed, err := opts.checkedSelection(ctx, c, o.client)
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
@@ -88,7 +88,7 @@ func runPromote(ctx context.Context, c *command.Call, o openReleases, r *history
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
+	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.ForBatchSize, Window: &opts.window, WithEach: opts.sendEachToUnconfirmed})
 	if err != nil {
 		return err
 	}

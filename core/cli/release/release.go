@@ -56,19 +56,19 @@ func windowFlag(w *orderspec.Window) command.Flag {
 
 func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.Work)) }
 
-// openReleases has the releases that a command works on.
-type openReleases struct {
+// loadedReleases has the releases that a command works on.
+type loadedReleases struct {
 	client   *batchcmd.Client
 	snapshot *release.Snapshot
 }
 
 // withReleases reads the releases with these names, or all, and calls use().
-func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(openReleases) error) error {
-	return releasecmd.WithClient(c, via, signKey, func(client *batchcmd.Client) error {
+func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(loadedReleases) error) error {
+	return releasecmd.WithRetryingClient(c, via, signKey, func(client *batchcmd.Client) error {
 		snapshot, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {
 			return err
 		}
-		return use(openReleases{client, snapshot})
+		return use(loadedReleases{client, snapshot})
 	})
 }

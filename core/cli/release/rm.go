@@ -32,18 +32,18 @@ func newChangeDoc(mark wire.ReleaseMark) changeDoc {
 	return changeDoc{Schema: schemaChange, ReleaseMark: mark}
 }
 
-// changeOptions holds the flags of fleet release rm and keep.
-type changeOptions struct {
-	name, signKey string
-	yes           bool
+// removeOrKeepOptions holds the flags of fleet release rm and keep.
+type removeOrKeepOptions struct {
+	releaseName, signKeyFile string
+	yes                      bool
 }
 
-func (o *changeOptions) flags() command.Flags {
-	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not prompt for confirmation"), keyring.SignKeyFlag(&o.signKey))
+func (o *removeOrKeepOptions) flags() command.Flags {
+	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not prompt for confirmation"), keyring.SignKeyFlag(&o.signKeyFile))
 }
 
 func removeCommand(via reach.Reach) *command.Command {
-	opts := new(changeOptions)
+	opts := new(removeOrKeepOptions)
 	return &command.Command{
 		Name:      "rm",
 		ArgsUsage: "NAME",
@@ -53,16 +53,16 @@ gets an order to forget the version and its health check, which replaces the rel
 orders. Whatever the release installed stays on the machines. fleet does not wait for them.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.name},
+		Positional: []*string{&opts.releaseName},
 		Flags:      opts.flags(),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o openReleases) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
+			return withReleases(ctx, c, via, opts.signKeyFile, c.Args, func(o loadedReleases) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }
 
-func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *changeOptions) error {
-	r := snapshot.Release(opts.name)
+func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *removeOrKeepOptions) error {
+	r := snapshot.Release(opts.releaseName)
 	if err := planner.CheckRemovable(r); err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 			continue
 		}
 		missed++
-		follow.NoteFailure(c, m.DisplayName(), m.Err)
+		follow.PrintFailure(c, m.DisplayName(), m.Err)
 	}
 
 	if c.WantsJSON() {

@@ -15,36 +15,36 @@ import (
 
 // selectOptions holds the flags with which fleet release promote and back select machines.
 type selectOptions struct {
-	labels, except []string
-	all            bool
+	labelSelectors, except []string
+	all                    bool
 }
 
 func (o *selectOptions) flags() command.Flags {
 	return command.Flags{
-		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
+		command.Strings(&o.labelSelectors, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
 		command.Bool(&o.all, "all", "select all machines"),
 		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
 		command.Bool(new(bool), "ignore-missing", "accept labels that no machine has"), // fanout.CheckReleaseSelectorTypos reads it
 	}
 }
 
-// checkedSelection is like selection, but also checks for typos. In strict mode, it rejects a label key that no machine
+// checkedSelection is like parseSelection, but also checks for typos. In strict mode, it rejects a label key that no machine
 // has, and a mistyped exclusion.
 func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, client *batchcmd.Client) (*history.Selection, error) {
-	s, err := o.selection(c.Args[1:])
+	s, err := o.parseSelection(c.Args[1:])
 	if s == nil || err != nil {
 		return s, err
 	}
 	return s, fanout.CheckReleaseSelectorTypos(ctx, c, client.Client, *s.Filter())
 }
 
-// selection returns nil if neither the flags nor the MACHINE arguments select anything.
-func (o *selectOptions) selection(words []string) (_ *history.Selection, err error) {
-	selects := o.all || len(o.labels) > 0
+// parseSelection returns nil if neither the flags nor the MACHINE arguments select anything.
+func (o *selectOptions) parseSelection(words []string) (_ *history.Selection, err error) {
+	selects := o.all || len(o.labelSelectors) > 0
 	switch {
-	case slices.ContainsFunc(o.labels, func(text string) bool { return strings.TrimSpace(text) == "" }):
+	case slices.ContainsFunc(o.labelSelectors, func(text string) bool { return strings.TrimSpace(text) == "" }):
 		return nil, fault.Usagef("--selector is empty")
-	case selects && len(words) > 0, o.all && len(o.labels) > 0:
+	case selects && len(words) > 0, o.all && len(o.labelSelectors) > 0:
 		return nil, fault.Usagef("use only one of MACHINE, --selector and --all")
 	case !selects && len(words) == 0 && len(o.except) > 0:
 		return nil, fault.Usagef("--except needs MACHINE, --selector or --all")
@@ -52,7 +52,7 @@ func (o *selectOptions) selection(words []string) (_ *history.Selection, err err
 		return nil, nil
 	}
 
-	s := &history.Selection{Selector: strings.Join(o.labels, ",")}
+	s := &history.Selection{Selector: strings.Join(o.labelSelectors, ",")}
 	if s.Names, err = expandNames(words); err != nil {
 		return nil, err
 	}

@@ -22,10 +22,10 @@ import (
 const schemaSync = "fleet.release-sync/v1"
 
 type syncDoc struct {
-	Schema string               `json:"schema"`
-	DryRun bool                 `json:"dry_run"`
-	Steps  []release.SyncResult `json:"steps"`
-	Plans  []syncPlan           `json:"plans,omitempty"`
+	Schema      string               `json:"schema"`
+	DryRun      bool                 `json:"dry_run"`
+	StepResults []release.SyncResult `json:"steps"`
+	Plans       []syncPlan           `json:"plans,omitempty"`
 }
 
 type syncPlan struct {
@@ -35,12 +35,12 @@ type syncPlan struct {
 
 type syncOptions struct {
 	release.SyncOptions
-	again   []string
-	each    string
-	eachSet bool
-	dryRun  bool
-	yes     bool
-	signKey string
+	reinstallOn      []string
+	perMachineDir    string
+	perMachineDirSet bool
+	dryRun           bool
+	yes              bool
+	signKeyFile      string
 }
 
 func syncCommand(via reach.Reach) *command.Command {
@@ -75,20 +75,20 @@ machine.`,
 			command.Bool(&opts.dryRun, "dry-run", "only show what would change on each machine"),
 			command.Bool(&opts.RetryFailed, "failed", "also retry failed orders"),
 			command.Bool(&opts.AcceptGap, "accept-gap", "continue without the versions that the depot has lost"),
-			command.Strings(&opts.again, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
-			command.String(&opts.each, "each", "", "first add the per-machine files in `DIR` that the release does not have").TrackSet(&opts.eachSet),
+			command.Strings(&opts.reinstallOn, "again", "reinstall the version on these `MACHINES`: names, or a selector such as site=moor"),
+			command.String(&opts.perMachineDir, "each", "", "first add the per-machine files in `DIR` that the release does not have").TrackSet(&opts.perMachineDirSet),
 			windowFlag(&opts.Window),
 			releasecmd.YesFlag(&opts.yes),
 			batchcmd.WithEachFlag(&opts.WithEach),
-			keyring.SignKeyFlag(&opts.signKey),
+			keyring.SignKeyFlag(&opts.signKeyFile),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error {
-			opts.Each = batch.EachDir(opts.each)
-			err := opts.parseAgain(c.Args)
+			opts.Each = batch.EachDir(opts.perMachineDir)
+			err := opts.parseReinstallSelection(c.Args)
 			if err != nil {
 				return err
 			}
-			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
+			if opts.perMachineDirSet && (opts.perMachineDir == "" || len(c.Args) != 1) {
 				return fault.Usagef("--each needs a directory, and the name of one release")
 			}
 			if opts.AcceptGap && len(c.Args) != 1 {
@@ -102,17 +102,17 @@ machine.`,
 				return err
 			}
 
-			return releasecmd.WithClient(c, via, opts.signKey, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
+			return releasecmd.WithRetryingClient(c, via, opts.signKeyFile, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
 		}),
 	}
 }
 
-// parseAgain parses --again into opts.Again. "releases" holds the command's arguments.
-func (opts *syncOptions) parseAgain(releases []string) error {
+// parseReinstallSelection parses --again into opts.Reinstall. "releases" holds the command's arguments.
+func (opts *syncOptions) parseReinstallSelection(releases []string) error {
 	switch {
-	case len(opts.again) == 0:
+	case len(opts.reinstallOn) == 0:
 		return nil
-	case slices.Contains(opts.again, "-l") || slices.Contains(opts.again, "--selector"):
+	case slices.Contains(opts.reinstallOn, "-l") || slices.Contains(opts.reinstallOn, "--selector"):
 		return fault.Usagef("--again takes a selector without -l").WithSteps(remedy.Fix("omit -l, as in --again site=moor"))
 	case len(releases) == 0:
 		return fault.Usagef("--again needs the name of one release")
@@ -121,7 +121,7 @@ func (opts *syncOptions) parseAgain(releases []string) error {
 			WithSteps(remedy.Fix("for several machines, repeat --again"))
 	}
 
-	scope, err := team.ParseScope("--again", opts.again)
+	scope, err := team.ParseScope("--again", opts.reinstallOn)
 	if err != nil {
 		return err
 	}
@@ -140,18 +140,18 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 
 	var plans []syncPlan
 	opts.OnPreview = func(plan *planner.Preview) {
-		releasecmd.ShowSync(c, plan, opts.dryRun)
+		releasecmd.ShowSyncPlan(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
 
-	opts.Confirm = func(doubts []string) error { return releasecmd.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
+	opts.Confirm = func(doubts []string) error { return releasecmd.WarnAndConfirm(ctx, c, doubts, opts.yes || opts.dryRun) }
 	steps, err := snapshot.Sync(ctx, opts.SyncOptions)
 	if err != nil && len(steps) == 0 {
 		return err
 	}
 
 	if !c.WantsJSON() {
-		releasecmd.NoteSteps(c, steps, releasecmd.NoteOptions{DryRun: opts.dryRun, ShowWithheld: opts.dryRun || opts.eachSet || opts.Reinstall != nil || c.Interactive()})
+		releasecmd.PrintSyncResults(c, steps, releasecmd.SyncPrintOptions{DryRun: opts.dryRun, ShowWithheldSecrets: opts.dryRun || opts.perMachineDirSet || opts.Reinstall != nil || c.Interactive()})
 	} else if err := c.PrintJSON(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func caCommand() *command.Command {
-	var opts signedOptions
+	var opts signedRotationOptions
 	return &command.Command{
 		Name:      "ca",
 		ArgsUsage: "--to PIN|FILE|system [--leave MACHINE…]",
@@ -42,11 +42,11 @@ invitation before the next planed ca renew. If --timeout expires first, the exit
 	}
 }
 
-func runCA(ctx context.Context, c *factory.Call, opts signedOptions) error {
+func runCA(ctx context.Context, c *factory.Call, opts signedRotationOptions) error {
 	if err := opts.check(c.Call, wire.MaterialTrust); err != nil {
 		return err
 	}
-	if err := checkNewRoot(opts); err != nil {
+	if err := checkNewRootFlag(opts); err != nil {
 		return err
 	}
 	plane, client, err := c.Factory.ConnectPlane()
@@ -54,22 +54,22 @@ func runCA(ctx context.Context, c *factory.Call, opts signedOptions) error {
 		return err
 	}
 
-	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
-	c = silenced(c, opts.quiet)
+	warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
+	c = silenceIfQuiet(c, opts.quiet)
 	mover := &signedRotator{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
-	return runRollout(ctx, c.Call, client, mover, opts.rolloutOptions)
+	return runMaterialRotation(ctx, c.Call, client, mover, opts.rolloutOptions)
 }
 
-// checkNewRoot checks that --to is a pin or an existing file. signedRotator.newRoot reads the certificate later.
-func checkNewRoot(opts signedOptions) error {
-	if !opts.toSet || opts.to == wire.SystemRoots {
+// checkNewRootFlag checks that --to is a pin or an existing file. signedRotator.loadNewRoot reads the certificate later.
+func checkNewRootFlag(opts signedRotationOptions) error {
+	if !opts.toFlagSet || opts.newURLOrRoot == wire.SystemRoots {
 		return nil
 	}
-	if strings.HasPrefix(opts.to, "sha256:") {
-		_, err := planeclient.ParsePin(opts.to)
+	if strings.HasPrefix(opts.newURLOrRoot, "sha256:") {
+		_, err := planeclient.ParsePin(opts.newURLOrRoot)
 		return err
 	}
-	if _, err := os.Stat(opts.to); err != nil {
+	if _, err := os.Stat(opts.newURLOrRoot); err != nil {
 		return fmt.Errorf("cannot read the new root: %w", err)
 	}
 	return nil

@@ -45,7 +45,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	if err != nil {
 		return err
 	}
-	c = silenced(c, opts.quiet)
+	c = silenceIfQuiet(c, opts.quiet)
 
 	r, err := client.UpdateRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
 	if err != nil {

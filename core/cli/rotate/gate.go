@@ -12,7 +12,7 @@ import (
 
 type gateOptions struct {
 	rolloutOptions
-	leaveAbsent bool
+	skipAbsent bool
 }
 
 func gateCommand() *command.Command {
@@ -43,7 +43,7 @@ those that do not.
 If --timeout expires first, the exit code is 8 and the rotation continues. This command requires
 the owner role, or an owner's token with the read and rotate scopes.`,
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(
-			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are offline"),
+			command.Bool(&opts.skipAbsent, "leave-absent", "do not wait for machines that are offline"),
 		),
 		MaxArgs: -1,
 		Run:     factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runGate(ctx, c, opts) }),
@@ -54,7 +54,7 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	if err := opts.check(c.Call, wire.MaterialGate); err != nil {
 		return err
 	}
-	if opts.leaveAbsent && (opts.status || opts.abort) {
+	if opts.skipAbsent && (opts.statusOnly || opts.abort) {
 		return fault.Usagef("--leave-absent has no effect with --status or --abort")
 	}
 
@@ -63,17 +63,17 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 		return err
 	}
 
-	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
+	files := warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	mover := &skippingRotator{call: c.Call, client: client, shouldSkip: func(s wire.RotationStraggler) bool {
-		return (opts.leaveAbsent && isNotPresent(s)) || files.HasJoinToken(s.Machine)
+		return (opts.skipAbsent && isNotPresent(s)) || files.HasJoinToken(s.Machine)
 	}}
-	return runRollout(ctx, silenced(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
+	return runMaterialRotation(ctx, silenceIfQuiet(c, opts.quiet).Call, client, mover, opts.rolloutOptions)
 }
 
 // gateRotator is the rotator for the gate token. The plane generates the new token itself.
 type gateRotator struct{}
 
-func (gateRotator) kind() string { return wire.MaterialGate }
+func (gateRotator) materialKind() string { return wire.MaterialGate }
 
 func (gateRotator) prepareStart(context.Context, fetchRotation, *wire.RotationRequest) (bool, error) {
 	return false, nil
@@ -83,9 +83,9 @@ func (gateRotator) prepareAbort(context.Context, fetchRotation, *wire.RotationRe
 	return nil
 }
 
-func (gateRotator) observe(context.Context, wire.MaterialRotation) {}
+func (gateRotator) onPoll(context.Context, wire.MaterialRotation) {}
 
-func (gateRotator) updateTrust(context.Context, wire.MaterialRotation) error { return nil }
+func (gateRotator) updateLocalTrust(context.Context, wire.MaterialRotation) error { return nil }
 
 // isNotPresent reports whether a straggler is a machine that is not present.
 func isNotPresent(s wire.RotationStraggler) bool {
@@ -96,14 +96,14 @@ func isNotPresent(s wire.RotationStraggler) bool {
 // machine needs only its own credential to fetch the new gate token later (R26).
 type skippingRotator struct {
 	gateRotator
-	call        *command.Call
-	client      *planeclient.Client
-	shouldSkip  func(wire.RotationStraggler) bool
-	skipRefused bool
+	call             *command.Call
+	client           *planeclient.Client
+	shouldSkip       func(wire.RotationStraggler) bool
+	planeRefusedSkip bool
 }
 
-func (m *skippingRotator) observe(ctx context.Context, r wire.MaterialRotation) {
-	if m.skipRefused || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
+func (m *skippingRotator) onPoll(ctx context.Context, r wire.MaterialRotation) {
+	if m.planeRefusedSkip || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
 		return
 	}
 
@@ -120,7 +120,7 @@ func (m *skippingRotator) observe(ctx context.Context, r wire.MaterialRotation) 
 
 	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
 	if _, err := m.client.UpdateRotation(ctx, r.Kind, request); err != nil && fault.Of(err).ExitStatus == fault.Refused {
-		m.skipRefused = true
+		m.planeRefusedSkip = true
 		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/workstation/staleimages"
 )
 
-// warnOfJoinFiles warns about the images and admissions that a rotation will make outdated, and returns all images and
+// warnOfOutdatedJoinFiles warns about the images and admissions that a rotation will make outdated, and returns all images and
 // admissions that it found. Pass a call that --quiet has not silenced. A failure does not stop the rotation, which may
 // be urgent.
-func warnOfJoinFiles(
+func warnOfOutdatedJoinFiles(
 	ctx context.Context,
 	c *factory.Call,
 	plane *localstate.Plane,
@@ -22,26 +22,26 @@ func warnOfJoinFiles(
 	kind string,
 	opts rolloutOptions,
 ) staleimages.Files {
-	if opts.status || opts.abort {
+	if opts.statusOnly || opts.abort {
 		return staleimages.Files{}
 	}
 
 	files, err := staleimages.Find(ctx, factory.TeamDeps(c, plane, ""), client)
 	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
 	if f := fault.Of(err); f != nil && f.ExitStatus != fault.Unreachable && f.ExitStatus != fault.NeedPerson && ctx.Err() == nil {
-		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialName(kind), err)
+		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialDisplayName(kind), err)
 	}
 
 	ended := files.OutdatedByRotating(kind)
 	if len(ended.Images) > 0 {
 		c.Notef(
 			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
-			materialName(kind), fanout.FoldedNamesWithCount(ended.Images))
+			materialDisplayName(kind), fanout.FoldedNamesWithCount(ended.Images))
 	}
 
 	if len(ended.Admissions) > 0 {
 		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\nafter the rotation, admit these machines again with --replace, which keeps their labels",
-			materialName(kind), fanout.FoldedNamesWithCount(ended.Admissions))
+			materialDisplayName(kind), fanout.FoldedNamesWithCount(ended.Admissions))
 	}
 
 	return files

@@ -31,8 +31,8 @@ func TestWaitIgnoresListThatPredatesRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r := &credentialRotation{client: client, fetch: func(context.Context, string) (wire.Machine, error) { return stale, nil }}
-	if m, err := r.poll(t.Context(), asked); err != nil || !isPending(m, asked.Requests.Rotate) {
+	r := &credentialRotation{client: client, fetchMachine: func(context.Context, string) (wire.Machine, error) { return stale, nil }}
+	if m, err := r.fetchFreshRecord(t.Context(), asked); err != nil || !isRotationPending(m, asked.Requests.Rotate) {
 		t.Fatalf("the request looks answered: %+v, %v", m.Requests, err)
 	}
 }

@@ -23,8 +23,8 @@ func quietFlag(into *bool) command.Flag {
 	return command.Bool(into, "quiet", "print nothing on success, and one summary on failure; JSON is still printed").Alias("q")
 }
 
-// silenced returns a call that drops all text if "quiet" is set.
-func silenced(c *factory.Call, quiet bool) *factory.Call {
+// silenceIfQuiet returns a call that drops all text if "quiet" is set.
+func silenceIfQuiet(c *factory.Call, quiet bool) *factory.Call {
 	if !quiet {
 		return c
 	}
@@ -39,10 +39,10 @@ func silenced(c *factory.Call, quiet bool) *factory.Call {
 // maxSummarized is how many failures a summary describes.
 const maxSummarized = 20
 
-// awayError marks the error of a machine that is just offline or stopped, which --quiet does not report.
-type awayError struct{ error }
+// machineOfflineError marks the error of a machine that is just offline or stopped, which --quiet does not report.
+type machineOfflineError struct{ error }
 
-func (e awayError) Unwrap() error { return e.error }
+func (e machineOfflineError) Unwrap() error { return e.error }
 
 // failureLog collects the errors of a command on many machines. It is safe for concurrent use.
 type failureLog struct {
@@ -50,11 +50,11 @@ type failureLog struct {
 	lines []string
 }
 
-// wrap returns a function that calls do(), and records its error unless the machine is away.
-func (l *failureLog) wrap(do fanout.MachineFunc) fanout.MachineFunc {
+// recordFailuresOf returns a function that calls do(), and records its error unless the machine is away.
+func (l *failureLog) recordFailuresOf(do fanout.MachineFunc) fanout.MachineFunc {
 	return func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
 		outcome, err := do(ctx, one)
-		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
+		if err != nil && ctx.Err() == nil && !errors.As(err, new(machineOfflineError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			line := one.DisplayName() + ": " + phrase.Sanitize(err.Error())
@@ -67,11 +67,11 @@ func (l *failureLog) wrap(do fanout.MachineFunc) fanout.MachineFunc {
 	}
 }
 
-// summary turns the result of a silenced command on this number of machines into an error that names the failures.
-func (l *failureLog) summary(err error, machines int) error {
+// summaryError turns the result of a silenced command on this number of machines into an error that names the failures.
+func (l *failureLog) summaryError(err error, machines int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if errors.As(err, new(awayError)) {
+	if errors.As(err, new(machineOfflineError)) {
 		return &command.SilentExit{Status: fault.NotYet}
 	}
 

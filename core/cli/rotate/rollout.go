@@ -27,20 +27,20 @@ const (
 )
 
 type rolloutOptions struct {
-	status, resume, abort bool
-	quiet                 bool
-	leave                 []string
-	timeout               time.Duration
-	timeoutSet            bool
-	toSet                 bool // --to is given; only signedOptions declares that flag
+	statusOnly, resume, abort bool
+	quiet                     bool
+	skipMachines              []string
+	timeout                   time.Duration
+	timeoutSet                bool
+	toFlagSet                 bool // --to is given; only signedRotationOptions declares that flag
 }
 
 func (o *rolloutOptions) flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.status, "status", "show the current or last rotation without changing anything"),
+		command.Bool(&o.statusOnly, "status", "show the current or last rotation without changing anything"),
 		command.Bool(&o.resume, "resume", "wait for the current rotation instead of starting a new one"),
 		command.Bool(&o.abort, "abort", "return to the previous version"),
-		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
+		command.Strings(&o.skipMachines, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
 		quietFlag(&o.quiet),
 		command.Duration(&o.timeout, "timeout", defaultRolloutTimeout, "give up after `D`; 0 means no limit").TrackSet(&o.timeoutSet),
 	}
@@ -48,31 +48,31 @@ func (o *rolloutOptions) flags() command.Flags {
 
 func (o rolloutOptions) check(c *command.Call, kind string) error {
 	modes := 0
-	for _, set := range []bool{o.status, o.resume, o.abort} {
+	for _, set := range []bool{o.statusOnly, o.resume, o.abort} {
 		if set {
 			modes++
 		}
 	}
 
 	switch {
-	case len(c.Args) > 0 && len(o.leave) == 0:
+	case len(c.Args) > 0 && len(o.skipMachines) == 0:
 		return fault.Usagef("unexpected argument %q: specify machines with --leave", c.Args[0])
 	case modes > 1:
 		return fault.Usagef("use only one of --status, --resume and --abort")
-	case modes > 0 && o.toSet:
+	case modes > 0 && o.toFlagSet:
 		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
-	case modes == 0 && kind != wire.MaterialGate && !o.toSet && len(o.leave) == 0:
+	case modes == 0 && kind != wire.MaterialGate && !o.toFlagSet && len(o.skipMachines) == 0:
 		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", phrase.RotateSubcommand(kind))
-	case len(o.leave) > 0 && (o.status || o.abort):
+	case len(o.skipMachines) > 0 && (o.statusOnly || o.abort):
 		return fault.Usagef("--leave has no effect with --status or --abort")
-	case o.status && o.quiet:
+	case o.statusOnly && o.quiet:
 		return fault.Usagef("--quiet has no effect with --status")
-	case o.status && o.timeoutSet:
+	case o.statusOnly && o.timeoutSet:
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 
 	for _, name := range o.namesToSkip(c) {
-		if isEndpoint(name) {
+		if isEndpointPath(name) {
 			continue
 		}
 
@@ -93,19 +93,21 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 
 // namesToSkip returns the machines and endpoints that the rotation should not wait for: the values of --leave, and the
 // arguments.
-func (o rolloutOptions) namesToSkip(c *command.Call) []string { return slices.Concat(o.leave, c.Args) }
+func (o rolloutOptions) namesToSkip(c *command.Call) []string {
+	return slices.Concat(o.skipMachines, c.Args)
+}
 
-// isEndpoint reports whether a value of --leave is the path of an endpoint of the plane. A path stands for all callers
+// isEndpointPath reports whether a value of --leave is the path of an endpoint of the plane. A path stands for all callers
 // of that endpoint that the plane cannot identify.
-func isEndpoint(name string) bool { return strings.HasPrefix(name, "/") }
+func isEndpointPath(name string) bool { return strings.HasPrefix(name, "/") }
 
 // isSelector reports whether a value of --leave selects machines by their labels. No name contains this character.
 func isSelector(name string) bool { return strings.Contains(name, "=") }
 
-// resumes reports whether the command continues a running rotation instead of starting one. That is the case
+// resumesRotation reports whether the command continues a running rotation instead of starting one. That is the case
 // with --resume, and for `fleet rotate url` and `fleet rotate ca` when neither --to nor --abort is given.
-func (o rolloutOptions) resumes(kind string) bool {
-	return o.resume || (kind != wire.MaterialGate && !o.abort && !o.toSet)
+func (o rolloutOptions) resumesRotation(kind string) bool {
+	return o.resume || (kind != wire.MaterialGate && !o.abort && !o.toFlagSet)
 }
 
 // fetchRotation returns the current state of a rotation.
@@ -113,28 +115,28 @@ type fetchRotation func() (wire.MaterialRotation, error)
 
 // rotator implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
 type rotator interface {
-	kind() string
+	materialKind() string
 	// prepareStart and prepareAbort fill in req before it is sent. Both can call current() to get the rotation's current state.
 	// prepareStart returns true if a rotation to the same value is already running.
 	prepareStart(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
 	prepareAbort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
-	// updateTrust updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
+	// updateLocalTrust updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
 	// rotation has ended.
-	updateTrust(ctx context.Context, r wire.MaterialRotation) error
-	// observe is called with the rotation's state every second, and once more after the rotation ends.
-	observe(ctx context.Context, r wire.MaterialRotation)
+	updateLocalTrust(ctx context.Context, r wire.MaterialRotation) error
+	// onPoll is called with the rotation's state every second, and once more after the rotation ends.
+	onPoll(ctx context.Context, r wire.MaterialRotation)
 }
 
-func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client, m rotator, opts rolloutOptions) error {
-	if opts.status {
-		r, err := client.MaterialRotation(ctx, m.kind())
+func runMaterialRotation(ctx context.Context, c *command.Call, client *planeclient.Client, m rotator, opts rolloutOptions) error {
+	if opts.statusOnly {
+		r, err := client.MaterialRotation(ctx, m.materialKind())
 		if err != nil {
 			return err
 		}
 		return showRotation(c, r)
 	}
 
-	leave, err := resolveSkipped(ctx, client, opts.namesToSkip(c))
+	leave, err := resolveSkippedIDs(ctx, client, opts.namesToSkip(c))
 	if err != nil {
 		return err
 	}
@@ -142,37 +144,37 @@ func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client
 	if err != nil {
 		return err
 	}
-	if err := m.updateTrust(context.WithoutCancel(ctx), r); err != nil {
+	if err := m.updateLocalTrust(context.WithoutCancel(ctx), r); err != nil {
 		return printStateAndFail(c, r, err)
 	}
 	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
 	if err != nil {
 		return explainUnfinished(c, r, err)
 	}
-	if err := m.updateTrust(ctx, r); err != nil {
+	if err := m.updateLocalTrust(ctx, r); err != nil {
 		return printStateAndFail(c, r, err)
 	}
-	m.observe(ctx, r)
+	m.onPoll(ctx, r)
 
 	if err := showRotation(c, r); err != nil {
 		return err
 	}
 	if r.State != wire.RotationDone && !opts.abort {
-		return fault.New(fault.Refused, "aborted", "the rotation of the %s was aborted: version %d remains valid", materialName(m.kind()), r.Version)
+		return fault.New(fault.Refused, "aborted", "the rotation of the %s was aborted: version %d remains valid", materialDisplayName(m.materialKind()), r.Version)
 	}
 	return nil
 }
 
-// resolveSkipped replaces names and selectors by the IDs of their machines. Endpoints stay as they are.
-func resolveSkipped(ctx context.Context, client *planeclient.Client, names []string) (resolved []string, err error) {
+// resolveSkippedIDs replaces names and selectors by the IDs of their machines. Endpoints stay as they are.
+func resolveSkippedIDs(ctx context.Context, client *planeclient.Client, names []string) (resolved []string, err error) {
 	for _, name := range names {
-		if isEndpoint(name) {
+		if isEndpointPath(name) {
 			resolved = append(resolved, name)
 			continue
 		}
 
 		if isSelector(name) {
-			ids, err := selectSkipped(ctx, client, name)
+			ids, err := skippedIDsBySelector(ctx, client, name)
 			if err != nil {
 				return nil, err
 			}
@@ -193,12 +195,12 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 // maxSkipped is how many machines the plane leaves out of one rotation.
 const maxSkipped = 1000
 
-// selectSkipped returns the IDs of the machines that a selector matches. If there are more than maxSkipped, it returns
+// skippedIDsBySelector returns the IDs of the machines that a selector matches. If there are more than maxSkipped, it returns
 // only the absent ones.
-func selectSkipped(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
-	machines, err := client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
+func skippedIDsBySelector(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
+	machines, err := client.MachineNamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
 	if err == nil && len(machines) > maxSkipped {
-		machines, err = client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
+		machines, err = client.MachineNamesAndIDs(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
 	}
 	for _, m := range machines {
 		ids = append(ids, m.ID)
@@ -208,7 +210,7 @@ func selectSkipped(ctx context.Context, client *planeclient.Client, selector str
 
 // startOrAbortRotation aborts, starts or joins a rotation, as the options ask, and returns its state.
 func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rotator, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
-	kind := m.kind()
+	kind := m.materialKind()
 	current := func() (wire.MaterialRotation, error) { return client.MaterialRotation(ctx, kind) }
 	req := wire.RotationRequest{LeaveBehind: leave}
 	if opts.abort {
@@ -218,7 +220,7 @@ func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rot
 		}
 		return client.UpdateRotation(ctx, kind, req)
 	}
-	if !opts.resumes(kind) {
+	if !opts.resumesRotation(kind) {
 		req.Action = wire.RotationStart
 		joins, err := m.prepareStart(ctx, current, &req)
 		if err != nil {
@@ -234,9 +236,9 @@ func startOrAbortRotation(ctx context.Context, client *planeclient.Client, m rot
 	switch {
 	case err != nil:
 		return r, err
-	case opts.resumes(kind) && r.State != wire.RotationRunning:
+	case opts.resumesRotation(kind) && r.State != wire.RotationRunning:
 		to := map[string]string{wire.MaterialURL: " --to URL", wire.MaterialTrust: " --to PIN"}[kind]
-		return r, fault.New(fault.Refused, wire.CodeConflict, "no rotation of the %s is running", materialName(kind)).
+		return r, fault.New(fault.Refused, wire.CodeConflict, "no rotation of the %s is running", materialDisplayName(kind)).
 			WithHint("fleet rotate %s%s starts one", phrase.RotateSubcommand(kind), to)
 	case len(leave) == 0:
 		return r, nil
@@ -261,7 +263,7 @@ func watchRotation(
 
 	var lastStep, lastProblem string // what was printed last
 	for {
-		if step := stepLine(r); step != lastStep && r.State == wire.RotationRunning {
+		if step := describeRotationStep(r); step != lastStep && r.State == wire.RotationRunning {
 			lastStep = step
 			switch {
 			case c.JSONLines:
@@ -280,7 +282,7 @@ func watchRotation(
 			return r, nil
 		}
 
-		m.observe(ctx, r)
+		m.onPoll(ctx, r)
 		select {
 		case <-ctx.Done():
 			return r, context.Cause(ctx)
@@ -328,6 +330,6 @@ func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) erro
 		description = r.Problem
 	}
 
-	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Sanitize(description)).
+	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialDisplayName(r.Kind), r.Step, phrase.Sanitize(description)).
 		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateSubcommand(r.Kind))
 }

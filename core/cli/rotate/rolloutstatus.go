@@ -15,7 +15,7 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 	}
 
 	w := c.Stdout
-	w.Println(stepLine(r))
+	w.Println(describeRotationStep(r))
 	for _, name := range r.OldRootTokens {
 		w.Printf("token %s: its job still trusts the old root, and needs the new FLEET_CA_PIN\n", name)
 	}
@@ -47,8 +47,8 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 	return nil
 }
 
-// stepLine describes a rotation on one line.
-func stepLine(r wire.MaterialRotation) string {
+// describeRotationStep describes a rotation on one line.
+func describeRotationStep(r wire.MaterialRotation) string {
 	if r.State != wire.RotationRunning {
 		return fmt.Sprintf("%s: %s, version %d", phrase.RotateSubcommand(r.Kind), r.State, r.Version)
 	}
@@ -128,8 +128,8 @@ func stragglerName(s wire.RotationStraggler) string {
 	return phrase.MachineNameOrID(s.Name, s.Machine)
 }
 
-// materialName returns the display name of a shared setting, such as "gate token".
-func materialName(kind string) string {
+// materialDisplayName returns the display name of a shared setting, such as "gate token".
+func materialDisplayName(kind string) string {
 	switch kind {
 	case wire.MaterialGate:
 		return "gate token"

@@ -21,8 +21,8 @@ import (
 // harmful after the compromise has ended. The plane supplies two parts of a statement: the version, and the
 // plane URLs that the statement applies to. fleet therefore checks both before signing.
 
-// sign creates a statement and signs it.
-func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
+// signStatement creates a statement and signs it.
+func (s *signedRotator) signStatement(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
 	st := wire.Statement{
 		Schema:   wire.SchemaStatement,
@@ -41,7 +41,7 @@ func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value
 	if err := st.Check(); err != nil {
 		return fmt.Errorf("cannot sign the statement: %w", err)
 	}
-	if err := s.checkReported(&st, now); err != nil {
+	if err := s.checkPlaneSuppliedFields(&st, now); err != nil {
 		return err
 	}
 
@@ -50,19 +50,19 @@ func (s *signedRotator) sign(ctx context.Context, r wire.MaterialRotation, value
 		return err
 	}
 
-	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.key, b)
+	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.signKeyFile, b)
 	if f := fault.Of(err); f != nil {
 		return fault.New(f.ExitStatus, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}
 
 	req.Statement = string(b)
 	req.Signature = signature
-	s.statement = &st
+	s.signedStatement = &st
 	return nil
 }
 
-// checkReported validates the two statement fields that the plane supplied: the version and the URLs.
-func (s *signedRotator) checkReported(st *wire.Statement, now time.Time) error {
+// checkPlaneSuppliedFields validates the two statement fields that the plane supplied: the version and the URLs.
+func (s *signedRotator) checkPlaneSuppliedFields(st *wire.Statement, now time.Time) error {
 	if !slices.Contains(st.Planes, s.plane.URL()) {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
@@ -78,7 +78,7 @@ func (s *signedRotator) checkReported(st *wire.Statement, now time.Time) error {
 		return err
 	}
 
-	confirmed, err := s.opts.confirmedURLs()
+	confirmed, err := s.opts.parseConfirmedURLs()
 	if err != nil {
 		return err
 	}

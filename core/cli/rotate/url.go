@@ -14,7 +14,7 @@ import (
 )
 
 func urlCommand() *command.Command {
-	var opts signedOptions
+	var opts signedRotationOptions
 	return &command.Command{
 		Name:      "url",
 		ArgsUsage: "--to URL [--leave MACHINE…]",
@@ -41,7 +41,7 @@ a team, fleet team use does this. If --timeout expires first, the exit code is 8
 	}
 }
 
-func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
+func runURL(ctx context.Context, c *factory.Call, opts signedRotationOptions) error {
 	if err := opts.check(c.Call, wire.MaterialURL); err != nil {
 		return err
 	}
@@ -54,17 +54,17 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 		return err
 	}
 
-	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
+	warnOfOutdatedJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
 	formerURL := plane.URL()
 	location, _ := c.Factory.DepotLocation() // commands that need the depot report the error
 
-	quiet := silenced(c, opts.quiet)
-	mover := &signedRotator{material: wire.MaterialURL, newValue: url, opts: opts, call: quiet, plane: plane, client: client}
-	if err := runRollout(ctx, quiet.Call, client, mover, opts.rolloutOptions); err != nil {
+	quiet := silenceIfQuiet(c, opts.quiet)
+	mover := &signedRotator{material: wire.MaterialURL, newURLOrRoot: url, opts: opts, call: quiet, plane: plane, client: client}
+	if err := runMaterialRotation(ctx, quiet.Call, client, mover, opts.rolloutOptions); err != nil {
 		return err
 	}
 
-	if moved := depotURLAfterMove(location, formerURL, mover.movedTo); moved != "" {
+	if moved := depotURLAfterMove(location, formerURL, mover.movedToURL); moved != "" {
 		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", location.URL)
 		c.Notef("  1. on the server: %s", command.Quote("sudo", "planed", "setup", "--depot-url", moved))
 		c.Notef("     (if you run depotd yourself, change its --url instead)")
@@ -91,11 +91,11 @@ func depotURLAfterMove(location *depot.Location, from, to string) string {
 }
 
 // parseNewURL returns the normalized URL that --to names, or "" without that flag.
-func parseNewURL(opts signedOptions) (string, error) {
-	if !opts.toSet {
+func parseNewURL(opts signedRotationOptions) (string, error) {
+	if !opts.toFlagSet {
 		return "", nil
 	}
-	url, err := wire.NormalizePlaneURL(opts.to)
+	url, err := wire.NormalizePlaneURL(opts.newURLOrRoot)
 	if err != nil {
 		return "", fault.Usagef("--to: %s", err)
 	}

@@ -36,13 +36,13 @@ func readSharedInput(c *command.Call) ([]byte, error) {
 	return input, nil
 }
 
-// useScript makes the session read the script of --script from its standard input, so that it is in no list of processes.
-func (r *execRun) useScript() (err error) {
-	if r.input, err = scriptfile.Read(r.call, r.opts.script); err != nil {
+// sendScriptOnStdin makes the session read the script of --script from its standard input, so that it is in no list of processes.
+func (r *execRun) sendScriptOnStdin() (err error) {
+	if r.bufferedStdin, err = scriptfile.Read(r.call, r.opts.scriptFile); err != nil {
 		return err
 	}
 	var wrapper []string
-	for _, word := range batch.WrappedScript(r.input, []wire.Exact{scriptfile.DisplayName(r.opts.script)}) {
+	for _, word := range batch.WrappedScript(r.bufferedStdin, []wire.Exact{scriptfile.DisplayName(r.opts.scriptFile)}) {
 		wrapper = append(wrapper, string(word))
 	}
 	r.request.Argv = append(wrapper, r.request.Argv...)

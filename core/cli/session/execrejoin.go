@@ -17,11 +17,11 @@ import (
 // resumePoint says where to continue a command that the mux started but did not finish. It is zero for a new
 // command.
 type resumePoint struct {
-	session      string
-	outputOffset int64 // the output offset at which to continue
-	signal       syscall.Signal
-	inputOffset  int64  // how many bytes of standard input were read
-	unsentInput  []byte // the most recently read input, which may not have reached the session
+	sessionID     string
+	outputOffset  int64 // the output offset at which to continue
+	pendingSignal syscall.Signal
+	inputOffset   int64  // how many bytes of standard input were read
+	unsentInput   []byte // the most recently read input, which may not have reached the session
 }
 
 // maxUnsent is the maximum length of resumePoint.unsentInput, in bytes.
@@ -48,17 +48,17 @@ func parseRejoin(value string) (resumePoint, error) {
 		return resumePoint{}, malformed
 	}
 
-	point := resumePoint{session: session, outputOffset: numbers[0], signal: syscall.Signal(numbers[1]), inputOffset: numbers[2]}
+	point := resumePoint{sessionID: session, outputOffset: numbers[0], pendingSignal: syscall.Signal(numbers[1]), inputOffset: numbers[2]}
 	var err error
 	if descriptor := numbers[3]; descriptor > 0 {
-		point.unsentInput, err = readUnsent(uintptr(descriptor), min(maxUnsent, point.inputOffset))
+		point.unsentInput, err = readUnsentInput(uintptr(descriptor), min(maxUnsent, point.inputOffset))
 	}
 
 	return point, err
 }
 
-// readUnsent reads and closes the inherited file that holds the unsent input.
-func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
+// readUnsentInput reads and closes the inherited file that holds the unsent input.
+func readUnsentInput(descriptor uintptr, limit int64) ([]byte, error) {
 	f := os.NewFile(descriptor, "input")
 	defer f.Close()
 	st, err := f.Stat()
@@ -75,11 +75,11 @@ func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
 // apply makes an attachment continue at this point. The signal handler of package attach must be installed already.
 func (p resumePoint) apply(local *agentclient.Attachment) {
 	local.OutputOffset = p.outputOffset
-	local.InputOffset = p.inputOffset
-	local.UnsentInput = p.unsentInput
-	if p.signal != 0 {
+	local.InheritedInputBytes = p.inputOffset
+	local.InheritedInputTail = p.unsentInput
+	if p.pendingSignal != 0 {
 		// This signal arrived before the mux died, and may not have reached the command. Raise it again, so
 		// that this process's handler forwards it.
-		syscall.Kill(os.Getpid(), p.signal)
+		syscall.Kill(os.Getpid(), p.pendingSignal)
 	}
 }

@@ -17,9 +17,9 @@ const signalGrace = 5 * time.Second
 
 const codeTimedOut = "timed_out"
 
-// transferWithTimeout is transfer with the time limit. It fails after the limit even if the command then exits with 0,
+// streamIOWithTimeout is streamIO with the time limit. It fails after the limit even if the command then exits with 0,
 // because the command has not done its work.
-func (r *remoteCommand) transferWithTimeout(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+func (r *remoteCommand) streamIOWithTimeout(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	timeoutCtx, stop := context.WithCancel(ctx)
 	var enforcer sync.WaitGroup
 	expired := false
@@ -67,15 +67,15 @@ func errStartTimeout(timeout time.Duration) error {
 	return fault.New(fault.NotYet, codeTimedOut, "the machine did not respond within %s (--timeout), so the command was not started", timeout)
 }
 
-// checkNameIsFree returns an error if a running session has the name of --name. It gives up at the deadline of --timeout.
-func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadline time.Time) error {
+// checkSessionNameFree returns an error if a running session has the name of --name. It gives up at the deadline of --timeout.
+func (r *execRun) checkSessionNameFree(ctx context.Context, agent *reach.Agent, deadline time.Time) error {
 	if r.opts.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
 
-	namesake, err := r.opts.name.latestSession(ctx, agent)
+	namesake, err := r.opts.sessionName.latestSession(ctx, agent)
 	switch {
 	case err != nil && r.opts.timeout > 0 && !time.Now().Before(deadline):
 		return errStartTimeout(r.opts.timeout)

@@ -16,17 +16,17 @@ import (
 	"fleet.example/fleet/core/system/promptlock"
 )
 
-// nameFlag is the value of --name.
-type nameFlag struct {
+// sessionNameFlag is the value of --name.
+type sessionNameFlag struct {
 	value string
 	set   bool
 }
 
-func (n *nameFlag) flag(usage string) command.Flag {
+func (n *sessionNameFlag) flag(usage string) command.Flag {
 	return command.String(&n.value, "name", "", usage).TrackSet(&n.set)
 }
 
-func (n nameFlag) check() error {
+func (n sessionNameFlag) check() error {
 	if err := wire.CheckSessionName(n.value); err != nil && n.set {
 		return fault.Usagef("--name: %s", err)
 	}
@@ -34,11 +34,11 @@ func (n nameFlag) check() error {
 }
 
 // latestSession returns the user's running session with this name, or else the last one that has ended, or nil.
-func (n nameFlag) latestSession(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
+func (n sessionNameFlag) latestSession(ctx context.Context, agent *reach.Agent) (*wire.Session, error) {
 	if !n.set {
 		return nil, nil
 	}
-	found, err := listMatches(ctx, agent, n.value)
+	found, err := fetchMatchingSessions(ctx, agent, n.value)
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -54,8 +54,8 @@ func errNameTaken(agent *reach.Agent, running *wire.Session) error {
 		WithHint("choose another name, or attach to it: %s", command.Quote("fleet", "attach", agent.MachineCall.DisplayName(), running.Name))
 }
 
-// checkSession refuses an argument that cannot name a session.
-func checkSession(word string) error {
+// checkSessionArg refuses an argument that cannot name a session.
+func checkSessionArg(word string) error {
 	if !sessionid.IsPrefix(word) && wire.CheckSessionName(word) != nil {
 		return fault.Usagef("%q is neither a session name nor a session ID such as s_a2b3c4d5e6", word).
 			WithHint("fleet sessions lists the sessions of a machine")
@@ -69,7 +69,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 		return agent.Session(ctx, word)
 	}
 
-	found, err := listMatches(ctx, agent, word)
+	found, err := fetchMatchingSessions(ctx, agent, word)
 	machine := agent.MachineCall.DisplayName()
 	list := command.Quote("fleet", "sessions", machine)
 	switch {
@@ -87,10 +87,10 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 		return nil, fault.Usagef("you have %d running sessions on %s; specify one", len(found), machine).WithHint("%s --running", list)
 	}
 
-	return chooseSession(ctx, agent.MachineCall.Call.Call, found)
+	return promptForSession(ctx, agent.MachineCall.Call.Call, found)
 }
 
-func listMatches(ctx context.Context, agent *reach.Agent, word string) ([]wire.Session, error) {
+func fetchMatchingSessions(ctx context.Context, agent *reach.Agent, word string) ([]wire.Session, error) {
 	list, err := agent.Sessions(ctx)
 	if err != nil {
 		return nil, err
@@ -119,8 +119,8 @@ func matchingSessions(all []wire.Session, word string) (found []wire.Session) {
 	return found
 }
 
-// chooseSession asks the person. The answer is a row's number, a name, or the start of an ID.
-func chooseSession(ctx context.Context, c *command.Call, running []wire.Session) (*wire.Session, error) {
+// promptForSession asks the person. The answer is a row's number, a name, or the start of an ID.
+func promptForSession(ctx context.Context, c *command.Call, running []wire.Session) (*wire.Session, error) {
 	release, err := promptlock.Acquire(ctx, c.Stdin)
 	if err != nil {
 		return nil, err

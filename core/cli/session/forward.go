@@ -26,10 +26,10 @@ import (
 )
 
 type forwardOptions struct {
-	machine    string
-	reverse    bool
-	session    string
-	sessionSet bool
+	machine         string
+	reverse         bool
+	untilSession    string
+	untilSessionSet bool
 }
 
 func forwardCommand(via reach.Reach) *command.Command {
@@ -71,7 +71,7 @@ browsers, are refused.`,
 		Positional: []*string{&opts.machine},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this workstation").Alias("R"),
-			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").TrackSet(&opts.sessionSet),
+			command.String(&opts.untilSession, "session", "", "stop forwarding when `SESSION` on the machine ends").TrackSet(&opts.untilSessionSet),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runForward(ctx, c, via, opts) }),
 	}
@@ -81,8 +81,8 @@ func (opts *forwardOptions) check() error {
 	if err := lookup.CheckNameOrID(opts.machine); err != nil {
 		return err
 	}
-	if opts.sessionSet {
-		return checkSession(opts.session)
+	if opts.untilSessionSet {
+		return checkSessionArg(opts.untilSession)
 	}
 	return nil
 }
@@ -97,8 +97,8 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 		return err
 	}
 
-	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
-		if plan.tokenDigest, err = readCallerToken(c.Call); err != nil {
+	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.remoteTarget == agentTarget }) {
+		if plan.callerTokenDigest, err = readCallerTokenDigest(c.Call); err != nil {
 			return err
 		}
 	}
@@ -119,25 +119,25 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 		}
 	}
 
-	if opts.session != "" {
-		session, err := findSession(ctx, agent, opts.session)
+	if opts.untilSession != "" {
+		session, err := findSession(ctx, agent, opts.untilSession)
 		if err != nil {
 			return err
 		}
 		if sessionEnded(*session) {
-			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", opts.session)
+			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", opts.untilSession)
 		}
-		opts.session = session.ID
+		opts.untilSession = session.ID
 	}
 
-	return forwardAll(ctx, agent, plan, opts.session)
+	return forwardAll(ctx, agent, plan, opts.untilSession)
 }
 
 // forwardPlan lists the forwards of one command.
 type forwardPlan struct {
-	local       []forwardSpec
-	reverse     []reverseSpec
-	tokenDigest secret.Digest // the token for the forwards to agentTarget, if there are any
+	local             []forwardSpec
+	reverse           []reverseSpec
+	callerTokenDigest secret.Digest // the token for the forwards to agentTarget, if there are any
 }
 
 func parseForwards(words []string, reverse bool) (forwardPlan, error) {
@@ -175,7 +175,7 @@ const (
 // or the relay ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.MachineCall
-	f := &forwarder{call: one.Call.Call, machineName: one.DisplayName(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	f := &forwarder{call: one.Call.Call, machineName: one.DisplayName(), client: agent.Client, connSlots: make(chan struct{}, maxForwarded)}
 	if one.Interactive() && !one.WantsJSON() {
 		f.status = attach.NewStatusLine(one.Call.Call, f.machineName)
 		defer f.status.SetStatus("")
@@ -190,16 +190,16 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 		return err
 	}
 
-	port := newAgentPort(agent.Target, plan.tokenDigest)
+	port := newAgentAPIProxy(agent.Target, plan.callerTokenDigest)
 	for i, listener := range listeners {
-		target := plan.local[i].target
+		target := plan.local[i].remoteTarget
 		context.AfterFunc(ctx, func() { listener.Close() })
 		if target == agentTarget {
 			f.wg.Go(func() { port.serve(ctx, listener) })
 		} else {
-			f.wg.Go(func() { f.accept(ctx, listener, target) })
+			f.wg.Go(func() { f.acceptLoop(ctx, listener, target) })
 		}
-		if err := f.announce(listener, target, one.ID); err != nil {
+		if err := f.printForward(listener, target, one.ID); err != nil {
 			return err
 		}
 	}
@@ -211,7 +211,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 	}
 
 	if session != "" || f.status != nil || reach.IsRelayed(agent.Target) {
-		f.wg.Go(func() { f.monitor(ctx, session, cancel) })
+		f.wg.Go(func() { f.cancelWhenRemoteEnds(ctx, session, cancel) })
 	}
 
 	<-ctx.Done()
@@ -226,7 +226,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 func listenAll(specs []forwardSpec) ([]net.Listener, error) {
 	var listeners []net.Listener
 	for _, spec := range specs {
-		listener, err := net.Listen("tcp", net.JoinHostPort(spec.bind, strconv.Itoa(int(spec.port))))
+		listener, err := net.Listen("tcp", net.JoinHostPort(spec.localBindAddr, strconv.Itoa(int(spec.localPort))))
 		if err != nil {
 			for _, opened := range listeners {
 				opened.Close()
@@ -245,14 +245,14 @@ type forwarder struct {
 	machineName string
 	client      *agentclient.Client
 	status      *attach.StatusLine // nil unless a person is at the terminal
-	slots       chan struct{}
+	connSlots   chan struct{}
 	wg          sync.WaitGroup
 
-	mu          sync.Mutex
-	lastProblem string // the last error printed, to suppress repeats
+	mu                 sync.Mutex
+	lastPrintedProblem string // the last error printed, to suppress repeats
 }
 
-func (f *forwarder) announce(l net.Listener, target, machine string) error {
+func (f *forwarder) printForward(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
 		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
@@ -262,7 +262,7 @@ func (f *forwarder) announce(l net.Listener, target, machine string) error {
 	return err
 }
 
-func (f *forwarder) accept(ctx context.Context, l net.Listener, target string) {
+func (f *forwarder) acceptLoop(ctx context.Context, l net.Listener, target string) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -279,7 +279,7 @@ func (f *forwarder) accept(ctx context.Context, l net.Listener, target string) {
 		}
 
 		select {
-		case f.slots <- struct{}{}:
+		case f.connSlots <- struct{}{}:
 		default:
 			f.reportProblem(fmt.Errorf("too many open connections (limit %d)", maxForwarded))
 			conn.Close()
@@ -287,8 +287,8 @@ func (f *forwarder) accept(ctx context.Context, l net.Listener, target string) {
 		}
 
 		f.wg.Go(func() {
-			defer func() { <-f.slots }()
-			f.forwardConn(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
+			defer func() { <-f.connSlots }()
+			f.forwardConn(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.DialRemote(ctx, target) })
 		})
 	}
 }
@@ -325,11 +325,11 @@ func (f *forwarder) reportProblem(err error) {
 	if err != nil {
 		message = fault.Of(err).Msg
 	}
-	if message == f.lastProblem {
+	if message == f.lastPrintedProblem {
 		return
 	}
 
-	f.lastProblem = message
+	f.lastPrintedProblem = message
 	if f.status != nil && (message == "" || reach.IsAgentUnreachable(err)) {
 		f.status.SetStatus(message)
 	} else if message != "" {
@@ -337,18 +337,18 @@ func (f *forwarder) reportProblem(err error) {
 	}
 }
 
-// monitor stops forwarding when the session or the relay ends. If the machine is unreachable, it keeps waiting.
-func (f *forwarder) monitor(ctx context.Context, session string, end context.CancelCauseFunc) {
+// cancelWhenRemoteEnds stops forwarding when the session or the relay ends. If the machine is unreachable, it keeps waiting.
+func (f *forwarder) cancelWhenRemoteEnds(ctx context.Context, session string, end context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, monitorInterval) {
-		if err := f.checkStillOpen(ctx, session); err != nil {
+		if err := f.checkSessionAndRelay(ctx, session); err != nil {
 			end(err)
 			return
 		}
 	}
 }
 
-// checkStillOpen asks the machine once, and returns an error if the forward has to end. The session can be "".
-func (f *forwarder) checkStillOpen(ctx context.Context, session string) error {
+// checkSessionAndRelay asks the machine once, and returns an error if the forward has to end. The session can be "".
+func (f *forwarder) checkSessionAndRelay(ctx context.Context, session string) error {
 	var err error
 	if session == "" {
 		_, err = f.client.Identity(ctx)

@@ -51,8 +51,8 @@ func FuzzForward(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, word string) {
 		s, err := parseForward(word)
-		if err == nil && (!net.ParseIP(s.bind).IsLoopback() || s.target == "") {
-			t.Errorf("%q leads from %q to %q", word, s.bind, s.target)
+		if err == nil && (!net.ParseIP(s.localBindAddr).IsLoopback() || s.remoteTarget == "") {
+			t.Errorf("%q leads from %q to %q", word, s.localBindAddr, s.remoteTarget)
 		}
 	})
 }

@@ -35,8 +35,8 @@ const (
 	maxCallerToken = 256
 )
 
-// readCallerToken reads the token that protects the port from standard input, and returns its digest.
-func readCallerToken(c *command.Call) (secret.Digest, error) {
+// readCallerTokenDigest reads the token that protects the port from standard input, and returns its digest.
+func readCallerTokenDigest(c *command.Call) (secret.Digest, error) {
 	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.InterruptibleStdin()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -53,19 +53,19 @@ func readCallerToken(c *command.Call) (secret.Digest, error) {
 	return secret.FromString(string(t)).Digest(), nil
 }
 
-// agentPort serves the agent's API on a loopback port.
-type agentPort struct {
-	target      reach.Target
-	tokenDigest secret.Digest // digest of the token that every request must carry
-	slots       chan struct{} // semaphore that limits the number of open connections
+// agentAPIProxy serves the agent's API on a loopback port.
+type agentAPIProxy struct {
+	target            reach.Target
+	callerTokenDigest secret.Digest // digest of the token that every request must carry
+	connSlots         chan struct{} // semaphore that limits the number of open connections
 }
 
-func newAgentPort(target reach.Target, caller secret.Digest) *agentPort {
-	return &agentPort{target: target, tokenDigest: caller, slots: make(chan struct{}, maxForwarded)}
+func newAgentAPIProxy(target reach.Target, caller secret.Digest) *agentAPIProxy {
+	return &agentAPIProxy{target: target, callerTokenDigest: caller, connSlots: make(chan struct{}, maxForwarded)}
 }
 
 // serve proxies requests to the agent until the listener is closed or the context ends.
-func (p *agentPort) serve(ctx context.Context, l net.Listener) {
+func (p *agentAPIProxy) serve(ctx context.Context, l net.Listener) {
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: loopback.IdleTimeout, ResponseHeaderTimeout: 0,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.Dial(ctx) }}
 	defer transport.CloseIdleConnections()
@@ -87,7 +87,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-			if secret.Match(secret.FromString(t).Digest(), p.tokenDigest) < 0 || !ok || !loopback.AdmitIfLocal(r) {
+			if secret.Match(secret.FromString(t).Digest(), p.callerTokenDigest) < 0 || !ok || !loopback.AdmitIfLocal(r) {
 				// The client gets this response only if an earlier request on the same connection had a valid token.
 				// Otherwise loopback.Conn replaces the response with loopback.RefusalResponse.
 				w.WriteHeader(http.StatusUnauthorized)
@@ -100,7 +100,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
 
-	srv.Serve(&limitedListener{Listener: l, slots: p.slots})
+	srv.Serve(&limitedListener{Listener: l, slots: p.connSlots})
 	srv.Close()
 }
 
@@ -142,7 +142,7 @@ func (g *limitedListener) acquireSlot() bool {
 	}
 }
 
-// slotConn is a connection that holds a slot in the agentPort.slots semaphore. The first Close releases it.
+// slotConn is a connection that holds a slot in the agentAPIProxy.connSlots semaphore. The first Close releases it.
 type slotConn struct {
 	*net.TCPConn
 	releaseSlot func()

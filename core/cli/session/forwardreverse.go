@@ -23,8 +23,8 @@ import (
 // Invariant: only the command line determines which local address fleet connects to. The machine can only
 // announce that a new connection is waiting.
 type reverseSpec struct {
-	listen string // on the machine: a loopback address with a port, or the path of a socket
-	target string // on this computer: a port, or the absolute path of a socket
+	remoteListenAddr string // on the machine: a loopback address with a port, or the path of a socket
+	localTarget      string // on this computer: a port, or the absolute path of a socket
 }
 
 // parseReverse parses [[BIND:]PORT:]TARGET or SOCKET:TARGET.
@@ -33,49 +33,49 @@ func parseReverse(word string) (reverseSpec, error) {
 		return reverseSpec{}, fault.Usagef("cannot forward %q: %s", word, why).WithHint("examples: 8080, 0:8080, '~/mcp.sock:3000', 5432:/run/db.sock")
 	}
 
-	s := reverseSpec{listen: word, target: word}
+	s := reverseSpec{remoteListenAddr: word, localTarget: word}
 	if colon := strings.LastIndexByte(word, ':'); colon >= 0 {
-		s = reverseSpec{listen: word[:colon], target: word[colon+1:]}
+		s = reverseSpec{remoteListenAddr: word[:colon], localTarget: word[colon+1:]}
 	}
 
-	if port, err := strconv.ParseUint(s.target, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.target, "/") {
+	if port, err := strconv.ParseUint(s.localTarget, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.localTarget, "/") {
 		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
-	if colon := strings.LastIndexByte(s.listen, ':'); colon >= 0 && isLocalHost(s.listen[colon+1:]) && !strings.HasPrefix(s.target, "/") {
-		s.listen = s.listen[:colon] // as in ssh -R
+	if colon := strings.LastIndexByte(s.remoteListenAddr, ':'); colon >= 0 && isLocalHost(s.remoteListenAddr[colon+1:]) && !strings.HasPrefix(s.localTarget, "/") {
+		s.remoteListenAddr = s.remoteListenAddr[:colon] // as in ssh -R
 	}
 
-	if strings.HasPrefix(s.listen, "/") || strings.HasPrefix(s.listen, "~/") {
-		if strings.Contains(s.listen, ":") {
+	if strings.HasPrefix(s.remoteListenAddr, "/") || strings.HasPrefix(s.remoteListenAddr, "~/") {
+		if strings.Contains(s.remoteListenAddr, ":") {
 			return bad("TARGET is always on this workstation, so omit the host")
 		}
 		return s, nil
 	}
 
-	s.listen = strings.TrimPrefix(s.listen, "localhost:")
-	if !strings.Contains(s.listen, ":") {
-		s.listen = "127.0.0.1:" + s.listen
+	s.remoteListenAddr = strings.TrimPrefix(s.remoteListenAddr, "localhost:")
+	if !strings.Contains(s.remoteListenAddr, ":") {
+		s.remoteListenAddr = "127.0.0.1:" + s.remoteListenAddr
 	}
 
-	if _, err := agentpath.ParseLoopback(s.listen); err != nil {
+	if _, err := agentpath.ParseLoopback(s.remoteListenAddr); err != nil {
 		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
 	}
 
 	return s, nil
 }
 
-// dial connects to the target on this computer.
-func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
+// dialLocalTarget connects to the target on this computer.
+func (s reverseSpec) dialLocalTarget(ctx context.Context) (conn net.Conn, err error) {
 	var d net.Dialer
-	if strings.HasPrefix(s.target, "/") {
-		conn, err = d.DialContext(ctx, "unix", s.target)
-	} else if conn, err = d.DialContext(ctx, "tcp", "127.0.0.1:"+s.target); errors.Is(err, syscall.ECONNREFUSED) {
-		if six, err := d.DialContext(ctx, "tcp", "[::1]:"+s.target); err == nil { // some programs listen only on IPv6
+	if strings.HasPrefix(s.localTarget, "/") {
+		conn, err = d.DialContext(ctx, "unix", s.localTarget)
+	} else if conn, err = d.DialContext(ctx, "tcp", "127.0.0.1:"+s.localTarget); errors.Is(err, syscall.ECONNREFUSED) {
+		if six, err := d.DialContext(ctx, "tcp", "[::1]:"+s.localTarget); err == nil { // some programs listen only on IPv6
 			return six, nil
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot connect to %s on this workstation: %w", s.target, err)
+		return nil, fmt.Errorf("cannot connect to %s on this workstation: %w", s.localTarget, err)
 	}
 
 	return conn, nil
@@ -84,7 +84,7 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 // startReverse opens a listener on the machine, and forwards incoming connections in the background until the
 // context ends. It calls end() if the listener fails permanently.
 func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
-	l, err := f.client.Listen(ctx, s.listen)
+	l, err := f.client.Listen(ctx, s.remoteListenAddr)
 	if errors.Is(err, agentclient.ErrReverseUnsupported) {
 		return tooold.Agent(f.machineName, "for a reverse forward")
 	}
@@ -96,13 +96,13 @@ func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine str
 		select {
 		case <-ctx.Done():
 			return
-		case f.slots <- struct{}{}:
+		case f.connSlots <- struct{}{}:
 		}
 
 		f.wg.Go(func() {
-			defer func() { <-f.slots }()
+			defer func() { <-f.connSlots }()
 			if conn, err := l.Accept(ctx); err == nil {
-				f.forwardConn(ctx, conn, s.dial)
+				f.forwardConn(ctx, conn, s.dialLocalTarget)
 			} else if ctx.Err() == nil {
 				f.reportProblem(err)
 			}
@@ -116,9 +116,9 @@ func (f *forwarder) startReverse(ctx context.Context, s reverseSpec, machine str
 
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
-	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
+	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.localTarget, Reverse: true}
 	return f.call.PrintResult(phrase.WithMachineRef(machine, f.machineName, doc), nil, func() error {
-		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.machineName, l.Address, s.target)
+		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.machineName, l.Address, s.localTarget)
 		return err
 	})
 }

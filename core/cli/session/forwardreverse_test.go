@@ -32,8 +32,8 @@ func FuzzReverseStaysOnLoopback(f *testing.F) {
 		if err != nil {
 			return
 		}
-		at, _ := netip.ParseAddrPort(s.listen)
-		if !at.Addr().IsLoopback() && s.listen[0] != '/' && s.listen[0] != '~' || s.target[0] != '/' && strings.Trim(s.target, "0123456789") != "" {
+		at, _ := netip.ParseAddrPort(s.remoteListenAddr)
+		if !at.Addr().IsLoopback() && s.remoteListenAddr[0] != '/' && s.remoteListenAddr[0] != '~' || s.localTarget[0] != '/' && strings.Trim(s.localTarget, "0123456789") != "" {
 			t.Errorf("%q gives %v", word, s)
 		}
 	})

@@ -14,14 +14,14 @@ import (
 
 // forwardSpec is one argument of the form [[BIND:]PORT:]TARGET.
 type forwardSpec struct {
-	bind   string // a loopback address
-	port   uint16 // the local port, or 0 for any free port
-	target string // a port or socket on the machine, HOST:PORT, or agentTarget
+	localBindAddr string // a loopback address
+	localPort     uint16 // the local port, or 0 for any free port
+	remoteTarget  string // a port or socket on the machine, HOST:PORT, or agentTarget
 }
 
 // isToOtherHost reports whether the target is HOST:PORT, which an older agent refuses.
 func (s forwardSpec) isToOtherHost() bool {
-	_, _, ok := wire.SplitForwardTarget(s.target)
+	_, _, ok := wire.SplitForwardTarget(s.remoteTarget)
 	return ok
 }
 
@@ -31,7 +31,7 @@ func parseForward(word string) (forwardSpec, error) {
 			WithHint("examples: 8080, 0:8080, 8080:printer:80, 5432:/run/db.sock, 0:agent")
 	}
 
-	s := forwardSpec{bind: "127.0.0.1"}
+	s := forwardSpec{localBindAddr: "127.0.0.1"}
 	rest := word
 	number := func(t string) (uint16, bool) {
 		n, err := strconv.ParseUint(t, 10, 16)
@@ -47,7 +47,7 @@ func parseForward(word string) (forwardSpec, error) {
 		if !ok && rest != agentTarget {
 			return bad("a socket path must be preceded by a local PORT, as in 0:" + rest)
 		}
-		s.port, s.target = n, rest
+		s.localPort, s.remoteTarget = n, rest
 		return s, nil
 	}
 
@@ -64,14 +64,14 @@ func parseForward(word string) (forwardSpec, error) {
 	}
 
 	if n, isPort := number(first); isPort && !strings.HasPrefix(rest, "[") {
-		s.port, rest = n, after
+		s.localPort, rest = n, after
 	} else {
-		s.bind = first
-		if s.bind == "localhost" {
-			s.bind = "127.0.0.1"
+		s.localBindAddr = first
+		if s.localBindAddr == "localhost" {
+			s.localBindAddr = "127.0.0.1"
 		}
 
-		if _, err := agentpath.ParseLoopback(net.JoinHostPort(s.bind, "0")); err != nil {
+		if _, err := agentpath.ParseLoopback(net.JoinHostPort(s.localBindAddr, "0")); err != nil {
 			return bad("BIND must be a loopback address")
 		}
 
@@ -80,7 +80,7 @@ func parseForward(word string) (forwardSpec, error) {
 		if !ok || !isPort {
 			return bad("BIND must be followed by a PORT from 0 to 65535")
 		}
-		s.port, rest = n, target
+		s.localPort, rest = n, target
 	}
 
 	host, port, hasHost := wire.SplitForwardTarget(rest)
@@ -91,7 +91,7 @@ func parseForward(word string) (forwardSpec, error) {
 		return bad(explainInvalidTarget(rest))
 	}
 
-	s.target = rest
+	s.remoteTarget = rest
 	return s, nil
 }
 

@@ -46,7 +46,7 @@ func killCommand(via reach.Reach) *command.Command {
 
 func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOptions) error {
 	signal := cmp.Or(signalNames[opts.signal], opts.signal)
-	if err := cmp.Or(checkSignal(signal), checkSession(opts.session)); err != nil {
+	if err := cmp.Or(checkSignal(signal), checkSessionArg(opts.session)); err != nil {
 		return err
 	}
 
@@ -70,13 +70,13 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 	}
 
 	if isShell := session.PTY && len(session.Argv) == 0; isShell && !opts.signalSet {
-		agent.Signal(ctx, opts.session, "HUP") // it fails if the shell has ended; awaitEnd finds any other outcome
+		agent.Signal(ctx, opts.session, "HUP") // it fails if the shell has ended; awaitExitBriefly finds any other outcome
 	}
 
 	if slices.Contains(terminationSignals, shortSignalName(signal)) {
-		session = awaitEnd(ctx, agent, session)
+		session = awaitExitBriefly(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
-			noteStillRunning(c.Call, agent.MachineCall.DisplayName(), session, signal)
+			warnStillRunning(c.Call, agent.MachineCall.DisplayName(), session, signal)
 		}
 	}
 
@@ -86,8 +86,8 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 // terminationSignals ask a session to end.
 var terminationSignals = []string{"TERM", "KILL", "INT", "QUIT", "HUP"}
 
-// awaitEnd returns the last known state of a session, after its end or after two seconds.
-func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *wire.Session {
+// awaitExitBriefly returns the last known state of a session, after its end or after two seconds.
+func awaitExitBriefly(ctx context.Context, agent *reach.Agent, session *wire.Session) *wire.Session {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
@@ -106,7 +106,7 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 	return session
 }
 
-func noteStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
+func warnStillRunning(c *command.Call, machine string, session *wire.Session, signal string) {
 	next := remedy.Fix("to force it to exit", "kill", machine, session.ID, "--signal", "KILL")
 	if shortSignalName(signal) == "KILL" || session.Order != "" { // a second signal would end the undo of an order
 		next = remedy.Inspect("to see its state", "sessions", machine, "--running")

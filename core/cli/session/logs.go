@@ -18,14 +18,14 @@ import (
 )
 
 type logsOptions struct {
-	follow       bool
-	lines        int
-	linesSet     bool
-	request      bool
-	wait         bool
-	timeout      time.Duration
-	timeoutGiven bool
-	uploaded     bool
+	follow        bool
+	tailLines     int
+	linesSet      bool
+	requestUpload bool
+	waitForUpload bool
+	uploadTimeout time.Duration
+	timeoutGiven  bool
+	showUploaded  bool
 }
 
 var logsSpec = fanout.CommandSpec{DryRunVerb: "show its log", ReadOnly: true, NeedsSSHLink: true, StreamsOutput: true}
@@ -44,13 +44,13 @@ func logsCommand(via reach.Reach) *command.Command {
 		MaxArgs: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail").TrackSet(&opts.linesSet),
+			command.Int(&opts.tailLines, "n", 100, "start with the last `N` lines").Alias("lines").HiddenAlias("tail").TrackSet(&opts.linesSet),
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
-			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
-			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
-			command.Duration(&opts.timeout, "timeout", planeops.DefaultAnswerTimeout,
+			command.Bool(&opts.requestUpload, "request", "ask the machine to upload its log to the plane"),
+			command.Bool(&opts.waitForUpload, "wait", "with --request, wait for the upload and print it"),
+			command.Duration(&opts.uploadTimeout, "timeout", planeops.DefaultAnswerTimeout,
 				"with --wait, give up on a machine after `D`; 0 means no limit").TrackSetOutsideConfig(&opts.timeoutGiven),
-			command.Bool(&opts.uploaded, "uploaded", "print the machine's most recently uploaded log"),
+			command.Bool(&opts.showUploaded, "uploaded", "print the machine's most recently uploaded log"),
 		}.With(logsSpec.Flags()...),
 		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
 		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runLogs(ctx, c, via, opts) }),
@@ -58,22 +58,22 @@ func logsCommand(via reach.Reach) *command.Command {
 }
 
 func (opts *logsOptions) canRunInMux(c *command.Call) bool {
-	return fanout.NamesOneMachine(c) && !opts.follow && !opts.request && !opts.uploaded
+	return fanout.NamesOneMachine(c) && !opts.follow && !opts.requestUpload && !opts.showUploaded
 }
 
 func (opts *logsOptions) check() error {
 	switch {
-	case opts.request && (opts.lines < 1 || opts.lines > wire.MaxLogLines):
-		return fault.Usagef("with --request, -n must be from 1 to %d, not %d", wire.MaxLogLines, opts.lines)
-	case opts.lines < 0:
-		return fault.Usagef("-n must be at least 0, not %d", opts.lines)
-	case opts.request && opts.uploaded:
+	case opts.requestUpload && (opts.tailLines < 1 || opts.tailLines > wire.MaxLogLines):
+		return fault.Usagef("with --request, -n must be from 1 to %d, not %d", wire.MaxLogLines, opts.tailLines)
+	case opts.tailLines < 0:
+		return fault.Usagef("-n must be at least 0, not %d", opts.tailLines)
+	case opts.requestUpload && opts.showUploaded:
 		return fault.Usagef("cannot use --request with --uploaded").WithHint("--request --wait requests the log and prints it")
-	case opts.follow && (opts.request || opts.uploaded):
+	case opts.follow && (opts.requestUpload || opts.showUploaded):
 		return fault.Usagef("cannot use -f with --request or --uploaded, because it requires SSH")
-	case opts.wait && !opts.request:
+	case opts.waitForUpload && !opts.requestUpload:
 		return fault.Usagef("--wait needs --request")
-	case opts.timeoutGiven && !opts.wait:
+	case opts.timeoutGiven && !opts.waitForUpload:
 		return fault.Usagef("--timeout needs --wait")
 	}
 
@@ -84,8 +84,8 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	if err := opts.check(); err != nil {
 		return err
 	}
-	if opts.request || opts.uploaded {
-		return logsAtPlane(ctx, c, opts)
+	if opts.requestUpload || opts.showUploaded {
+		return runLogsViaPlane(ctx, c, opts)
 	}
 
 	selection, err := logsSpec.ParseSelection(c.Call)
@@ -99,45 +99,45 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	}
 
 	if opts.follow {
-		if err := checkAllRunConcurrently(selection, "logs -f", machines); err != nil {
+		if err := checkParallelCoversAll(selection, "logs -f", machines); err != nil {
 			return err
 		}
 	}
 
 	show := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-		return logOverSSH(ctx, one, via, opts)
+		return printLogOverSSH(ctx, one, via, opts)
 	}
 	return selection.RunEach(ctx, c, machines, show, nil)
 }
 
-func logOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
+func printLogOverSSH(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
 	agent, err := via.OpenAgentFor(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
 	if opts.follow {
-		err = agent.FollowLogs(ctx, opts.lines, agent.PrintConnectionNotice, logOutput(one))
+		err = agent.FollowLogs(ctx, opts.tailLines, agent.PrintConnectionNotice, escapedLogWriter(one))
 	} else {
-		err = agent.Logs(ctx, opts.lines, logOutput(one))
+		err = agent.Logs(ctx, opts.tailLines, escapedLogWriter(one))
 	}
 	return fanout.Outcome{AlreadyPrinted: true}, err
 }
 
-// logOutput returns the writer for the lines of a log. It escapes control characters, because the
+// escapedLogWriter returns the writer for the lines of a log. It escapes control characters, because the
 // log contains text from the plane and from plugins.
-func logOutput(one *fanout.MachineCall) io.Writer {
+func escapedLogWriter(one *fanout.MachineCall) io.Writer {
 	if one.JSONLines {
 		return one.RawOut
 	}
 	return printable.NewWriter(one.RawOut)
 }
 
-// logsAtPlane implements fleet logs --request and fleet logs --uploaded.
-func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
+// runLogsViaPlane implements fleet logs --request and fleet logs --uploaded.
+func runLogsViaPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	spec := fanout.CommandSpec{DryRunVerb: "show its uploaded log", ReadOnly: true, StreamsOutput: true}
-	if opts.request {
-		spec = fanout.CommandSpec{DryRunVerb: "ask for its log", StreamsOutput: opts.wait, WaitsForMachines: true}
+	if opts.requestUpload {
+		spec = fanout.CommandSpec{DryRunVerb: "ask for its log", StreamsOutput: opts.waitForUpload, WaitsForMachines: true}
 	}
 
 	selection, err := spec.ParseSelection(c.Call)
@@ -150,51 +150,51 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 		return err
 	}
 
-	machines, err := selection.ResolveMachines(ctx, c, planeops.FindAtPlane(plane))
+	machines, err := selection.ResolveMachines(ctx, c, planeops.PlaneFindFunc(plane))
 	if err != nil {
 		return err
 	}
 
 	show := func(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-		if opts.request {
-			return requestLog(ctx, one, plane, opts)
+		if opts.requestUpload {
+			return requestLogUpload(ctx, one, plane, opts)
 		}
-		return showUploaded(ctx, one, plane, opts)
+		return printUploadedLog(ctx, one, plane, opts)
 	}
 
 	return selection.RunEach(ctx, c, machines, show, nil)
 }
 
-func requestLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+func requestLogUpload(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
 	if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	m, err := plane.AskForLog(ctx, one.ID, opts.lines)
+	m, err := plane.RequestLogUpload(ctx, one.ID, opts.tailLines)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	if !opts.wait {
+	if !opts.waitForUpload {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{JSONDocument: m, Description: "requested", PrintText: func(c *command.Call) error {
-			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
+			c.Notef("%s: log requested; %s", one.DisplayName(), planeops.DescribeExpectedAnswer(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.DisplayName()))
 			return nil
 		}}, nil
 	}
 
-	log, err := awaitLog(ctx, one, plane, m, opts.timeout)
+	log, err := awaitLogUpload(ctx, one, plane, m, opts.uploadTimeout)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	return printLog(one, log, opts.lines)
+	return printLog(one, log, opts.tailLines)
 }
 
-// awaitLog waits until the machine uploads its log. If somebody else requests the log in the meantime, the
+// awaitLogUpload waits until the machine uploads its log. If somebody else requests the log in the meantime, the
 // upload for that request is accepted too.
-func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
+func awaitLogUpload(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
 	asked := m.Requests.Logs
 	name := command.Quote(one.DisplayName())
 	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.DisplayName()).
@@ -211,7 +211,7 @@ func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.C
 			return m, err
 		}
 
-		log, err = plane.Log(ctx, one.ID)
+		log, err = plane.LastUploadedLog(ctx, one.ID)
 		if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 			return m, err
 		}
@@ -232,19 +232,19 @@ func awaitLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.C
 	return log, err
 }
 
-func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+func printUploadedLog(ctx context.Context, one *fanout.MachineCall, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
 	m, err := plane.Machine(ctx, one.ID)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 
-	log, err := plane.Log(ctx, one.ID)
+	log, err := plane.LastUploadedLog(ctx, one.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
 		if err := planeops.RequireRequestSupport(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 			return fanout.Outcome{}, err
 		}
 		if m.Requests.Logs != nil {
-			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeAnswerTime(m))
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.DisplayName(), planeops.DescribeExpectedAnswer(m))
 		}
 		err = f.WithHint("%s", one.RerunCommand(fanout.ReplaceMachineSelection(one.DisplayName()), command.WithoutFlags("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
@@ -254,10 +254,10 @@ func showUploaded(ctx context.Context, one *fanout.MachineCall, plane *planeclie
 
 	one.Notef("uploaded at %s", log.UploadedAt.Display())
 	if m.Requests.Logs != nil {
-		one.Notef("a request for a newer log is pending; %s", planeops.DescribeAnswerTime(m))
+		one.Notef("a request for a newer log is pending; %s", planeops.DescribeExpectedAnswer(m))
 	}
 	if opts.linesSet {
-		return printLog(one, log, opts.lines)
+		return printLog(one, log, opts.tailLines)
 	}
 
 	return printLog(one, log, wire.MaxLogLines)
@@ -269,6 +269,6 @@ func printLog(one *fanout.MachineCall, log wire.Log, n int) (fanout.Outcome, err
 	if log.Truncated && len(text) == len(log.Text) {
 		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLogBytes>>10)
 	}
-	_, err := logOutput(one).Write(text)
+	_, err := escapedLogWriter(one).Write(text)
 	return fanout.Outcome{AlreadyPrinted: true}, err
 }

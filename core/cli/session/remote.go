@@ -45,7 +45,7 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 		}
 	}
 
-	session, err := r.agent.Create(ctx, r.request)
+	session, err := r.agent.CreateSession(ctx, r.request)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -82,7 +82,7 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		streams.MuxClientStreams = r.muxClient.ClientStreams()
 	}
 	if r.timeout > 0 {
-		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)
+		return attach.Run(ctx, r.agent, streams, r.streamIOWithTimeout)
 	}
 
 	return attach.Run(ctx, r.agent, streams, r.streamIO)
@@ -101,7 +101,7 @@ func (r *remoteCommand) streamIO(ctx context.Context, local agentclient.Attachme
 		if sessionCtx, err = reach.BeginSession(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return nil, err
 		}
-		reportToClient(r.muxClient, &local)
+		reportOutputToMuxClient(r.muxClient, &local)
 	}
 	stopSSHAgent, err := r.sshAgent.startForwarding(sessionCtx, r.agent, r.request.ID, r.request.Env)
 	if err != nil {
@@ -109,8 +109,8 @@ func (r *remoteCommand) streamIO(ctx context.Context, local agentclient.Attachme
 	}
 	defer stopSSHAgent()
 
-	id, exit, err := r.agent.Run(sessionCtx, r.request, local)
-	if cause := context.Cause(sessionCtx); err != nil && errors.Is(cause, agentclient.ErrOutput) {
+	id, exit, err := r.agent.RunSession(sessionCtx, r.request, local)
+	if cause := context.Cause(sessionCtx); err != nil && errors.Is(cause, agentclient.ErrOutputWrite) {
 		err = cause
 	}
 	if attach.IsOutputClosed(err) {

@@ -13,7 +13,7 @@ func TestRshOptionTurnsForwardingOff(t *testing.T) {
 		"ForwardX11=no":        on,
 	} {
 		opts := rshOptions{sshOptions: []string{"User=ops", option}, sshAgent: on}
-		if got := opts.agentForwarding(); got != want {
+		if got := opts.sshAgentForwarding(); got != want {
 			t.Errorf("-A -o %s: %+v, want %+v", option, got, want)
 		}
 	}

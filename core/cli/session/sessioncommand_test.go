@@ -23,7 +23,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 		"/bin/sh -c 'rm x'":      shell("o_1", "rm x"),
 		"/bin/sh -c id agentd":   shell("", "id", "agentd"),
 	} {
-		if got := sessionCommand(s); got != want {
+		if got := unwrappedCommandLine(s); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -22,10 +22,10 @@ import (
 )
 
 type sessionsOptions struct {
-	running bool
-	full    bool
-	watch   bool
-	since   string
+	onlyRunning   bool
+	fullListing   bool
+	watch         bool
+	activitySince string
 }
 
 var sessionsSpec = fanout.CommandSpec{DryRunVerb: "list its sessions", ReadOnly: true, NeedsSSHLink: true, LoginOptional: true, RelaysSmallSelection: true}
@@ -52,10 +52,10 @@ With several machines, --json prints one result per machine, with its sessions i
 field. --jsonl prints each machine's sessions, one per line, followed by its result.`,
 		MaxArgs: -1,
 		Flags: command.ListFlags().With(
-			command.Bool(&opts.running, "running", "list only running sessions"),
-			command.Bool(&opts.full, "full", "list all sessions with their commands, as in a pipe"),
+			command.Bool(&opts.onlyRunning, "running", "list only running sessions"),
+			command.Bool(&opts.fullListing, "full", "list all sessions with their commands, as in a pipe"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
-			command.String(&opts.since, "since", "", "list who did what since `TIME`, such as 90d"),
+			command.String(&opts.activitySince, "since", "", "list who did what since `TIME`, such as 90d"),
 		).With(sessionsSpec.Flags()...),
 		MuxPolicy: command.MuxPolicy{CommitPoint: command.CommitOnOutput, Accepts: opts.canRunInMux},
 		Run:       factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runSessions(ctx, c, via, opts) }),
@@ -63,7 +63,7 @@ field. --jsonl prints each machine's sessions, one per line, followed by its res
 }
 
 func (opts *sessionsOptions) canRunInMux(c *command.Call) bool {
-	return fanout.NamesOneMachine(c) && !opts.watch && opts.since == ""
+	return fanout.NamesOneMachine(c) && !opts.watch && opts.activitySince == ""
 }
 
 func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts sessionsOptions) error {
@@ -72,10 +72,10 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 		return err
 	}
 
-	if opts.since != "" {
+	if opts.activitySince != "" {
 		selection.Spec.LoginOptional = false // an audit must not miss machines
 		selection.Spec.RelaysSmallSelection = false
-		return runSessionsSince(ctx, c, via, selection, opts)
+		return runActivityLog(ctx, c, via, selection, opts)
 	}
 
 	if opts.watch && c.JSON {
@@ -88,7 +88,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	}
 
 	if opts.watch {
-		if err := checkAllRunConcurrently(selection, "sessions --watch", machines); err != nil {
+		if err := checkParallelCoversAll(selection, "sessions --watch", machines); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	}
 
 	table := func(done []fanout.Success) error { return opts.print(c.Call, done, true) }
-	if opts.showsOverview(c.Call) && !c.WantsJSON() && !selection.DryRun {
+	if opts.showsCompactTable(c.Call) && !c.WantsJSON() && !selection.DryRun {
 		early := &incrementalOverview{table: overview{manyMachines: true}}
 		selection.OnSuccess = early.add
 		table = func([]fanout.Success) error { return early.finish(c.Call) }
@@ -107,8 +107,8 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	return selection.RunEach(ctx, c, machines, list, table)
 }
 
-func (opts *sessionsOptions) showsOverview(c *command.Call) bool {
-	return command.IsTerminal(c.Stdout) && !opts.full
+func (opts *sessionsOptions) showsCompactTable(c *command.Call) bool {
+	return command.IsTerminal(c.Stdout) && !opts.fullListing
 }
 
 func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
@@ -119,7 +119,7 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	defer agent.Close()
 
 	if opts.watch {
-		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.PrintConnectionNotice, changePrinter(one.Call.Call, one.Machine, opts.running))
+		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.PrintConnectionNotice, newChangePrinter(one.Call.Call, one.Machine, opts.onlyRunning))
 		return fanout.Outcome{AlreadyPrinted: true}, err
 	}
 
@@ -127,7 +127,7 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if opts.running {
+	if opts.onlyRunning {
 		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
 	}
 
@@ -150,9 +150,9 @@ func listSessions(ctx context.Context, one *fanout.MachineCall, via reach.Reach,
 
 // print prints a table with the sessions of one or many machines.
 func (opts *sessionsOptions) print(c *command.Call, done []fanout.Success, many bool) error {
-	if opts.showsOverview(c) {
+	if opts.showsCompactTable(c) {
 		table := overview{manyMachines: many}
-		defer table.printNotes(c)
+		defer table.printFooter(c)
 		return table.print(c, done)
 	}
 
@@ -190,7 +190,7 @@ func sessionEnded(s wire.Session) bool {
 
 func sessionRow(s wire.Session) []string {
 	up := (time.Duration(s.UptimeS) * time.Second).String()
-	text := sessionCommand(s) + commandSuffix(s)
+	text := unwrappedCommandLine(s) + sessionAnnotations(s)
 	if s.Alert != "" {
 		text += " (waiting)"
 	}
@@ -214,8 +214,8 @@ func isRelay(s wire.Session) bool {
 	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.RelayVerb
 }
 
-// commandSuffix returns what follows a session's command in a table.
-func commandSuffix(s wire.Session) (text string) {
+// sessionAnnotations returns what follows a session's command in a table.
+func sessionAnnotations(s wire.Session) (text string) {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
@@ -239,8 +239,8 @@ func commandSuffix(s wire.Session) (text string) {
 	return text
 }
 
-// sessionCommand returns the command that a person has asked for, without the script in which fleet has wrapped it.
-func sessionCommand(s wire.Session) string {
+// unwrappedCommandLine returns the command that a person has asked for, without the script in which fleet has wrapped it.
+func unwrappedCommandLine(s wire.Session) string {
 	argv := s.Argv
 	if len(argv) == 0 {
 		return printable.EscapeAndTruncate(s.Argv0, 28)
@@ -260,7 +260,7 @@ func sessionCommand(s wire.Session) string {
 		case script == `echo "$0"`: // the agent's answer to a version that it has already
 			return "(nothing to install)"
 		default:
-			text = command.Quote(agentmaint.ShortenScript(argv)...)
+			text = command.Quote(agentmaint.ShortenMaintenanceScript(argv)...)
 		}
 	}
 
@@ -271,8 +271,8 @@ func sessionCommand(s wire.Session) string {
 	return text
 }
 
-// changePrinter returns a function that prints each session that has changed. The comparison ignores times and titles.
-func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wire.Sessions) error {
+// newChangePrinter returns a function that prints each session that has changed. The comparison ignores times and titles.
+func newChangePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
 		before := shown
@@ -307,9 +307,9 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 	}
 }
 
-// checkAllRunConcurrently checks that all selected machines can run at once under --parallel. Commands that run until
+// checkParallelCoversAll checks that all selected machines can run at once under --parallel. Commands that run until
 // interrupted need this check, because queued machines would never start.
-func checkAllRunConcurrently(selection *fanout.Selection, what string, machines []lookup.Machine) error {
+func checkParallelCoversAll(selection *fanout.Selection, what string, machines []lookup.Machine) error {
 	if selection.PrintsList() && !selection.DryRun && len(machines) > selection.Parallel {
 		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))

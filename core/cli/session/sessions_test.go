@@ -13,7 +13,7 @@ import (
 // If fleet remembered every session, a machine could fill the memory of the workstation.
 func TestWatchForgetsSessionsThatLeftTheList(t *testing.T) {
 	var out bytes.Buffer
-	print := changePrinter(&command.Call{Stdout: command.NewText(&out)}, lookup.Machine{}, false)
+	print := newChangePrinter(&command.Call{Stdout: command.NewText(&out)}, lookup.Machine{}, false)
 	one := &wire.Sessions{Sessions: []wire.Session{{ID: "s_1"}}}
 	for _, list := range []*wire.Sessions{one, one, {}, one} {
 		if err := print(list); err != nil {

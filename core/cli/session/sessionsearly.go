@@ -16,11 +16,11 @@ const flushDelay = time.Second
 // incrementalOverview prints the overview while slow machines are still being asked. Machines that respond together are
 // sorted together. It is safe for concurrent use.
 type incrementalOverview struct {
-	mu        sync.Mutex
-	table     overview
-	unprinted []fanout.Success
-	timer     *time.Timer
-	err       error
+	mu         sync.Mutex
+	table      overview
+	unprinted  []fanout.Success
+	flushTimer *time.Timer
+	printErr   error
 }
 
 // add implements fanout.Selection.OnSuccess.
@@ -31,7 +31,7 @@ func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
 	if len(e.unprinted) > 1 {
 		return
 	}
-	e.timer = time.AfterFunc(flushDelay, func() {
+	e.flushTimer = time.AfterFunc(flushDelay, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.flush(c)
@@ -41,8 +41,8 @@ func (e *incrementalOverview) add(c *command.Call, done fanout.Success) {
 // flush prints the waiting machines. The caller holds the mutex.
 func (e *incrementalOverview) flush(c *command.Call) {
 	slices.SortStableFunc(e.unprinted, func(a, b fanout.Success) int { return nameset.CompareNatural(a.Name, b.Name) })
-	if e.err == nil {
-		e.err = e.table.print(c, e.unprinted)
+	if e.printErr == nil {
+		e.printErr = e.table.print(c, e.unprinted)
 	}
 	e.unprinted = nil
 }
@@ -51,10 +51,10 @@ func (e *incrementalOverview) flush(c *command.Call) {
 func (e *incrementalOverview) finish(c *command.Call) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.timer != nil {
-		e.timer.Stop()
+	if e.flushTimer != nil {
+		e.flushTimer.Stop()
 	}
 	e.flush(c)
-	e.table.printNotes(c)
-	return e.err
+	e.table.printFooter(c)
+	return e.printErr
 }

@@ -17,13 +17,13 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-// runSessionsSince prints the activity records of the selected machines.
-func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, selection *fanout.Selection, opts sessionsOptions) error {
-	if opts.running || opts.watch {
+// runActivityLog prints the activity records of the selected machines.
+func runActivityLog(ctx context.Context, c *factory.Call, via reach.Reach, selection *fanout.Selection, opts sessionsOptions) error {
+	if opts.onlyRunning || opts.watch {
 		return fault.Usagef("--since cannot be used with --running or --watch")
 	}
 
-	since, err := planeops.ParseSince(opts.since, time.Now())
+	since, err := planeops.ParseSince(opts.activitySince, time.Now())
 	if err != nil {
 		return err
 	}
@@ -85,12 +85,12 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 		}
 
 		for _, a := range list.Activities {
-			text := sessionCommand(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, Order: a.Order})
+			text := unwrappedCommandLine(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, Order: a.Order})
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
 			g.Add(termtable.PlainCells(d.DisplayName(), a.At.Local().Format(time.DateTime),
-				describeActor(a.By), a.Kind, cmp.Or(a.ID, "-"), describeResult(a), text+describeFiles(a))...)
+				describeActor(a.By), a.Kind, cmp.Or(a.ID, "-"), describeResult(a), text+describeCopiedFiles(a))...)
 		}
 	}
 
@@ -109,8 +109,8 @@ func printActivities(c *command.Call, done []fanout.Success, since time.Time) er
 	return g.Write(termtable.ScreenOf(c))
 }
 
-// describeFiles lists the files that a copy has written below its target.
-func describeFiles(a wire.Activity) string {
+// describeCopiedFiles lists the files that a copy has written below its target.
+func describeCopiedFiles(a wire.Activity) string {
 	if len(a.Argv) == 0 {
 		return ""
 	}

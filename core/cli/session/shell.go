@@ -15,11 +15,11 @@ import (
 )
 
 type shellOptions struct {
-	machine   string
-	sshAgent  sshAgentFlag
-	name      nameFlag
-	detachKey attach.DetachKey
-	workDir   reach.WorkDirFlags
+	machine     string
+	sshAgent    sshAgentFlag
+	sessionName sessionNameFlag
+	detachKey   attach.DetachKey
+	workDir     reach.WorkDirFlags
 }
 
 func shellCommand(via reach.Reach) *command.Command {
@@ -33,7 +33,7 @@ func shellCommand(via reach.Reach) *command.Command {
 		Positional:  []*string{&opts.machine},
 		FailureExit: fault.ExecFailure,
 		Flags: command.Flags{
-			opts.name.flag("reattach to your running session `NAME`, or start a shell with that name"),
+			opts.sessionName.flag("reattach to your running session `NAME`, or start a shell with that name"),
 			opts.sshAgent.flag(),
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
@@ -43,7 +43,7 @@ func shellCommand(via reach.Reach) *command.Command {
 }
 
 func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellOptions) error {
-	if err := cmp.Or(opts.workDir.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
+	if err := cmp.Or(opts.workDir.Check(), opts.sessionName.check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
 
@@ -62,13 +62,13 @@ func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellO
 }
 
 func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, opts shellOptions) error {
-	shell := &loginShell{agent: agent, opts: opts, id: wire.NewSessionID(), hasTerminal: command.IsTerminal(c.Stdin)}
-	switch namesake, err := opts.name.latestSession(ctx, agent); {
+	shell := &loginShell{agent: agent, opts: opts, sessionID: wire.NewSessionID(), hasTerminal: command.IsTerminal(c.Stdin)}
+	switch namesake, err := opts.sessionName.latestSession(ctx, agent); {
 	case err != nil:
 		return err
 	case namesake == nil:
 	case sessionEnded(*namesake):
-		shell.inheritWorkspace(ctx, namesake)
+		shell.reuseInterruptedWorkspace(ctx, namesake)
 	case !shell.hasTerminal: // a script would type into whatever runs there
 		return errNameTaken(agent, namesake)
 	case opts.workDir.Workspace != "" && opts.workDir.Workspace != namesake.Workspace:
@@ -77,8 +77,8 @@ func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, o
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
 
-	streams := attach.Options{SessionID: &shell.id, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, ForwardsSSHAgent: opts.sshAgent.forward}
-	streams.SessionName = opts.name.value
+	streams := attach.Options{SessionID: &shell.sessionID, ForwardInput: true, HasPTY: shell.hasTerminal, ForwardSignals: true, ForwardsSSHAgent: opts.sshAgent.forward}
+	streams.SessionName = opts.sessionName.value
 	streams.DetachKey = opts.detachKey
 	return attach.Run(ctx, agent, streams, shell.streamIO)
 }
@@ -87,12 +87,12 @@ func startOrReattach(ctx context.Context, c *command.Call, agent *reach.Agent, o
 type loginShell struct {
 	agent       *reach.Agent
 	opts        shellOptions
-	id          string
+	sessionID   string
 	hasTerminal bool
 }
 
-// inheritWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
-func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Session) {
+// reuseInterruptedWorkspace continues in the workspace of the previous session with the same name, if a reboot or a crash has ended it.
+func (s *loginShell) reuseInterruptedWorkspace(ctx context.Context, previous *wire.Session) {
 	wasInterrupted := previous.State == wire.SessionGone || previous.CutOffReason == wire.OrderShutDown
 	if !wasInterrupted || !s.hasTerminal {
 		return
@@ -115,8 +115,8 @@ func (s *loginShell) inheritWorkspace(ctx context.Context, previous *wire.Sessio
 func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	one := s.agent.MachineCall
 	request := wire.SessionRequest{
-		ID:        s.id,
-		Name:      s.opts.name.value,
+		ID:        s.sessionID,
+		Name:      s.opts.sessionName.value,
 		Shell:     true,
 		Env:       sessionEnv(s.agent, nil, s.hasTerminal),
 		Workspace: s.opts.workDir.Workspace,
@@ -127,21 +127,21 @@ func (s *loginShell) streamIO(ctx context.Context, local agentclient.Attachment)
 		request.PTY = &wire.PTY{Term: one.Getenv("TERM"), Rows: local.InitialSize.Rows, Cols: local.InitialSize.Cols}
 	}
 
-	stopSSHAgent, err := s.opts.sshAgent.startForwarding(ctx, s.agent, s.id, request.Env)
+	stopSSHAgent, err := s.opts.sshAgent.startForwarding(ctx, s.agent, s.sessionID, request.Env)
 	if err != nil {
 		return nil, err
 	}
 	defer stopSSHAgent()
 
 	ctx = reach.WithPrepareScriptOutput(ctx, one.Call.Call, one, request.Workspace)
-	_, exit, err := s.agent.Run(ctx, request, local)
+	_, exit, err := s.agent.RunSession(ctx, request, local)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.hasTerminal {
 		return exit, err
 	}
 
 	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.DisplayName())
 	request.BesideOrder = true
-	_, exit, err = s.agent.Run(ctx, request, local)
+	_, exit, err = s.agent.RunSession(ctx, request, local)
 	if fault.CodeOf(err) == wire.CodeOrderAlone {
 		err = fault.Of(err).WithHint("this agent is too old to open a shell while an --alone order is running; fleet run --repair still works")
 	}

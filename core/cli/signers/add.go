@@ -25,10 +25,10 @@ import (
 )
 
 type addOptions struct {
-	keyFile    string
-	keyFileSet bool
-	narrowing  keylimitflags.Options
-	orOrder    agentmaint.Options
+	publicKeysFile string
+	keyFileSet     bool
+	keyLimits      keylimitflags.Options
+	orderFallback  agentmaint.Options
 }
 
 func addCommand(b installenv.Build) *command.Command {
@@ -60,85 +60,85 @@ command, including one that grants it full access.
 ` + agentmaint.OrOrderHelp,
 		MaxArgs: -1,
 		Flags: signersFlags(
-			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").TrackSet(&opts.keyFileSet),
-		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
+			command.String(&opts.publicKeysFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").TrackSet(&opts.keyFileSet),
+		).With(opts.keyLimits.Flags()...).With(opts.orderFallback.Flags()...),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	keys, err := opts.keys(c)
+	keys, err := opts.readKeys(c)
 	if err != nil {
 		return err
 	}
 
-	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
+	if keys, err = opts.keyLimits.Apply(keys, time.Now()); err != nil {
 		return err
 	}
 
-	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
+	sel, err := opts.orderFallback.ParseSelection(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}
 
-	installer, err := e.LinkInstaller()
+	installer, err := e.InstallerWithoutLogin()
 	if err != nil {
 		return err
 	}
 
-	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeNumber: agentmaint.ChangeNumberFlag()})
+	return opts.orderFallback.RunChange(ctx, c, sel, signersAddition{installer: installer, keys: keys, changeNumberFlag: agentmaint.NewChangeNumberFlag()})
 }
 
 // signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than
 // ignoring a key's limits.
 type signersAddition struct {
-	installer    *install.Env
-	keys         []wire.Signer
-	changeNumber string
+	installer        *install.Env
+	keys             []wire.Signer
+	changeNumberFlag string
 }
 
-// command returns the arguments and the input of agentd.
-func (a signersAddition) command() (args []string, input []byte) {
-	if a.allOrdersOnly() {
+// agentdArgsAndInput returns the arguments and the input of agentd.
+func (a signersAddition) agentdArgsAndInput() (args []string, input []byte) {
+	if a.allKeysOrdersOnly() {
 		return []string{"signers", "add", "--orders-only"}, signerfile.FormatPlain(a.keys)
 	}
 	args = []string{"signers", "add"}
-	if a.needsReleases() {
+	if a.allowsFilesOrReleases() {
 		args = append(args, compat.RequireReleasesArg)
 	}
 	return args, signerfile.Format(a.keys)
 }
 
-// needsReleases reports whether a key may bring files or publish a release.
-func (a signersAddition) needsReleases() bool {
+// allowsFilesOrReleases reports whether a key may bring files or publish a release.
+func (a signersAddition) allowsFilesOrReleases() bool {
 	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool {
 		return s.Limits != nil && (s.Limits.AllowFiles || len(s.Limits.Releases) > 0)
 	})
 }
 
-func (a signersAddition) allOrdersOnly() bool {
+func (a signersAddition) allKeysOrdersOnly() bool {
 	return len(signerfile.OfKind(a.keys, wire.SignerOrdersOnly)) == len(a.keys)
 }
 
-// needsLimits reports whether only an agent that knows limits can read the input.
-func (a signersAddition) needsLimits() bool {
-	return !a.allOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
+// needsLimitSupport reports whether only an agent that knows limits can read the input.
+func (a signersAddition) needsLimitSupport() bool {
+	return !a.allKeysOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
 }
 
-func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
-	args, input := a.command()
-	if a.needsLimits() {
+func (a signersAddition) addOverSSH(ctx context.Context, link localstate.Link) error {
+	args, input := a.agentdArgsAndInput()
+	if a.needsLimitSupport() {
 		args = append(args, compat.RequireLimitsArg)
 	}
 
 	_, err := a.installer.RunAgentd(ctx, link, input, args...)
-	if a.needsReleases() && fault.CodeOf(err) == tooold.CodeAgent {
+	if a.allowsFilesOrReleases() && fault.CodeOf(err) == tooold.CodeAgent {
 		return agentmaint.AgentTooOld(link, "for --allow-files and --allow-release")
 	}
-	if a.needsLimits() && fault.CodeOf(err) == tooold.CodeAgent {
+	if a.needsLimitSupport() && fault.CodeOf(err) == tooold.CodeAgent {
 		return agentmaint.AgentTooOld(link, "for limited keys")
 	}
-	if err != nil || !a.allOrdersOnly() {
+	if err != nil || !a.allKeysOrdersOnly() {
 		return err
 	}
 
@@ -155,15 +155,15 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 }
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	args, input := a.command()
-	words := slices.Concat([]string{string(input)}, args, []string{a.changeNumber})
+	args, input := a.agentdArgsAndInput()
+	words := slices.Concat([]string{string(input)}, args, []string{a.changeNumberFlag})
 	order := agentmaint.ShellOrder(agentmaint.AddSignersScript, words...)
-	order.Kind = wire.KindSigners
-	return order, agentmaint.RequireNewAgent(agent)
+	order.BatchKind = wire.KindSigners
+	return order, agentmaint.RequireMaintenanceOrders(agent)
 }
 
 func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	if err := a.add(ctx, *one.Link); err != nil {
+	if err := a.addOverSSH(ctx, *one.Link); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {
@@ -172,10 +172,10 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.MachineCall) (
 	return fanout.Outcome{Description: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
 }
 
-// keys returns the public keys from the file that --key names. Without --key, it returns
+// readKeys returns the public keys from the file that --key names. Without --key, it returns
 // the public key with which the user logged in.
-func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
-	file := opts.keyFile
+func (opts *addOptions) readKeys(c *factory.Call) ([]wire.Signer, error) {
+	file := opts.publicKeysFile
 	if !opts.keyFileSet {
 		p, err := c.Factory.Plane()
 		if err != nil {

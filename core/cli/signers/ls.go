@@ -31,11 +31,11 @@ import (
 type signersDoc struct {
 	Schema  string         `json:"schema"`
 	Signers []listedSigner `json:"signers"`
-	// Reported is true if the list comes from the machine's last report to the plane, rather than from the machine. It
+	// ReportedByPlane is true if the list comes from the machine's last report to the plane, rather than from the machine. It
 	// then has no public keys or comments, and shows limits only for the team's keys.
-	Reported   bool     `json:"reported"`
-	AgeS       *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never checked in
-	Incomplete bool     `json:"incomplete"` // the machine may accept other keys too
+	ReportedByPlane bool     `json:"reported"`
+	ReportAgeS      *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never checked in
+	Incomplete      bool     `json:"incomplete"` // the machine may accept other keys too
 }
 
 type listedSigner struct {
@@ -45,7 +45,7 @@ type listedSigner struct {
 }
 
 type listOptions struct {
-	reported bool
+	planeReportOnly bool
 }
 
 var signersListSpec = fanout.CommandSpec{DryRunVerb: "list its signers", ReadOnly: true}
@@ -62,17 +62,17 @@ it may run, so fleet adds that from the team's member list. User names come from
 the plane.`,
 		MaxArgs: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
-			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
+			command.Bool(&opts.planeReportOnly, "reported", "show only what the machines reported to the plane, without trying SSH")),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 // signersLister lists the signers of the machines of one command. It asks the plane at most once for each thing.
 type signersLister struct {
-	installer        *install.Env // nil with --reported
-	fetchReports     func() (map[string]wire.MachineSigners, error)
-	fetchPeopleByKey func() map[string]string
-	teamKeys         []teamlist.Key
+	installer          *install.Env // nil with --reported
+	fetchReports       func() (map[string]wire.MachineSigners, error)
+	namesByFingerprint func() map[string]string
+	teamKeys           []teamlist.Key
 }
 
 func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
@@ -95,31 +95,31 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		fetchReports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
 			return agentmaint.ReportedSigners(ctx, c, lookup.IDs(machines))
 		}),
-		fetchPeopleByKey: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
+		namesByFingerprint: sync.OnceValue(func() map[string]string { return namesByFingerprint(ctx, c) }),
 	}
 
 	if v := p.Team(); v != nil {
 		lister.teamKeys = v.List.Keys()
 	}
 
-	if !opts.reported {
+	if !opts.planeReportOnly {
 		if lister.installer, err = e.Installer(p, nil); err != nil {
 			return err
 		}
 	}
 
-	return sel.RunEach(ctx, c, machines, lister.list, func(done []fanout.Success) error { return printSigners(c.Call, done, true) })
+	return sel.RunEach(ctx, c, machines, lister.listOne, func(done []fanout.Success) error { return printSigners(c.Call, done, true) })
 }
 
-func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
-	doc, err := l.read(ctx, o)
+func (l signersLister) listOne(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
+	doc, err := l.readFromMachineOrPlane(ctx, o)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 
 	for i, s := range doc.Signers {
-		doc.Signers[i].Person = l.fetchPeopleByKey()[s.Fingerprint]
-		if listed, _ := teamlist.FindKey(l.teamKeys, s.Fingerprint); doc.Reported && s.Kind == wire.SignerLimited {
+		doc.Signers[i].Person = l.namesByFingerprint()[s.Fingerprint]
+		if listed, _ := teamlist.FindKey(l.teamKeys, s.Fingerprint); doc.ReportedByPlane && s.Kind == wire.SignerLimited {
 			doc.Signers[i].Limits = listed.Limits
 		}
 	}
@@ -131,15 +131,15 @@ func (l signersLister) list(ctx context.Context, o *fanout.MachineCall) (fanout.
 	return what, nil
 }
 
-// read asks the machine, or else the plane.
-func (l signersLister) read(ctx context.Context, o *fanout.MachineCall) (signersDoc, error) {
+// readFromMachineOrPlane asks the machine, or else the plane.
+func (l signersLister) readFromMachineOrPlane(ctx context.Context, o *fanout.MachineCall) (signersDoc, error) {
 	if l.installer == nil || o.Link == nil {
 		return l.fromPlane(o.ID)
 	}
 
 	keys, err := signersOverSSH(ctx, l.installer, *o.Link)
 	if err == nil {
-		doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, AgeS: new(float64)}
+		doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportAgeS: new(float64)}
 		for _, s := range keys {
 			doc.Signers = append(doc.Signers, listedSigner{Signer: s, Kind: s.Kind()})
 		}
@@ -170,7 +170,7 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 		return signersDoc{}, fault.New(fault.NotFound, wire.CodeNotFound, "the plane does not know the machine %s", id)
 	}
 
-	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, Reported: true, AgeS: report.AgeS, Incomplete: report.Incomplete}
+	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, ReportedByPlane: true, ReportAgeS: report.AgeS, Incomplete: report.Incomplete}
 	for _, s := range report.Signers {
 		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
 		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})
@@ -195,9 +195,9 @@ func signersOverSSH(ctx context.Context, installer *install.Env, link localstate
 // peopleTimeout limits how long fleet signers ls waits for the plane to return users' names.
 const peopleTimeout = 5 * time.Second
 
-// peopleByKey maps key fingerprints to user names, for display only. The names come from the team and from the plane.
+// namesByFingerprint maps key fingerprints to user names, for display only. The names come from the team and from the plane.
 // The plane contributes none if it is unreachable, or if the caller uses a token, which may not list users.
-func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
+func namesByFingerprint(ctx context.Context, c *factory.Call) map[string]string {
 	names := map[string]string{}
 	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {
 		defer maps.Copy(names, plane.Team().NamesByFingerprint()) // the team's names are signed, so they win
@@ -237,7 +237,7 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 	for _, d := range done {
 		doc, _ := d.JSONDocument.(signersDoc)
 		switch {
-		case doc.AgeS == nil:
+		case doc.ReportAgeS == nil:
 			c.Notef("%s has never reported its signers", d.DisplayName())
 		case doc.Incomplete:
 			c.Notef("%s may accept more keys than it has reported (as of %s)", d.DisplayName(), doc.describeAge())
@@ -266,10 +266,10 @@ func printSigners(c *command.Call, done []fanout.Success, many bool) error {
 }
 
 func (d signersDoc) describeAge() string {
-	if !d.Reported {
+	if !d.ReportedByPlane {
 		return "now"
 	}
-	return phrase.AgeFromSeconds(d.AgeS) + " ago"
+	return phrase.AgeFromSeconds(d.ReportAgeS) + " ago"
 }
 
 func (s listedSigner) describeRights() string {

@@ -17,8 +17,8 @@ import (
 )
 
 type removeOptions struct {
-	fingerprints []string
-	orOrder      agentmaint.Options
+	fingerprints  []string
+	orderFallback agentmaint.Options
 }
 
 func removeCommand(b installenv.Build) *command.Command {
@@ -32,7 +32,7 @@ func removeCommand(b installenv.Build) *command.Command {
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		MaxArgs: -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).
-			With(opts.orOrder.Flags()...),
+			With(opts.orderFallback.Flags()...),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
@@ -49,34 +49,34 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
 	}
 
-	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
+	sel, err := opts.orderFallback.ParseSelection(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}
 
-	installer, err := e.LinkInstaller()
+	installer, err := e.InstallerWithoutLogin()
 	if err != nil {
 		return err
 	}
 
-	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumber: agentmaint.ChangeNumberFlag(), manyMachines: sel.PrintsList()}
-	return opts.orOrder.Run(ctx, c, sel, removal)
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, changeNumberFlag: agentmaint.NewChangeNumberFlag(), manyMachines: sel.PrintsList()}
+	return opts.orderFallback.RunChange(ctx, c, sel, removal)
 }
 
 // signersRemoval implements agentmaint.Change.
 type signersRemoval struct {
-	installer    *install.Env
-	fingerprints []string
-	changeNumber string
-	manyMachines bool // the command line can select more than one machine
+	installer        *install.Env
+	fingerprints     []string
+	changeNumberFlag string
+	manyMachines     bool // the command line can select more than one machine
 }
 
 // AsOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
 // that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeNumber}, r.fingerprints...)...)
-	order.Kind = wire.KindSigners
-	order.Repair = agentmaint.IsNewAgent(agent)
+	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.changeNumberFlag}, r.fingerprints...)...)
+	order.BatchKind = wire.KindSigners
+	order.Repair = agentmaint.SupportsMaintenanceOrders(agent)
 	order.InTurn = false
 	order.Lifetime = wire.MaxOrderLifetime
 	return order, nil
@@ -85,7 +85,7 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 // OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of
 // them did not have a key.
 func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.MachineCall) (fanout.Outcome, error) {
-	err := r.installer.RemoveSigners(ctx, *one.Link, r.changeNumber, r.fingerprints)
+	err := r.installer.RemoveSigners(ctx, *one.Link, r.changeNumberFlag, r.fingerprints)
 	switch missing := agentmaint.CountMissingSigners(err); {
 	case err != nil && (missing == 0 || !r.manyMachines):
 		return fanout.Outcome{}, err

@@ -19,7 +19,7 @@ import (
 )
 
 type addKeyOptions struct {
-	file       string
+	keyFile    string
 	invitePath string
 	sync       syncOptions
 }
@@ -38,17 +38,17 @@ can also add a key that you already use. You do not have to be an administrator.
 The exit codes are the same as for fleet team sync.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.file},
+		Positional: []*string{&opts.keyFile},
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.invitePath, "invite", "", "write an invitation for the new workstation to the new private `FILE`"),
-			keyring.SignKeyFlag(&opts.sync.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.sync.OrderOptions.SignKeyFile),
 		),
 		Run: factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	key, err := readOneKey(c.Call, opts.file)
+	key, err := readOneKey(c.Call, opts.keyFile)
 	if err != nil {
 		return err
 	}
@@ -58,13 +58,13 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	if err := checkDepotInvite(p.Team(), opts.invitePath); err != nil {
+	if err := checkWorkstationInvite(p.Team(), opts.invitePath); err != nil {
 		return err
 	}
 	if err := addKeyAtPlane(ctx, c, key); err != nil {
 		return err
 	}
-	if err := team.AddOwnKey(ctx, factory.TeamDeps(c, p, opts.sync.OrOrder.SignKey), key); err != nil {
+	if err := team.AddOwnKey(ctx, factory.TeamDeps(c, p, opts.sync.OrderOptions.SignKeyFile), key); err != nil {
 		return err
 	}
 
@@ -75,7 +75,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 
 	if !c.WantsJSON() {
 		if holder, _ := p.Team().KeyHolder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
-			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
+			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.keyFile))
 		}
 	}
 
@@ -93,8 +93,8 @@ func readOneKey(c *command.Call, file string) (wire.Signer, error) {
 	return keys[0], nil
 }
 
-// checkDepotInvite validates --invite for a member's additional workstation.
-func checkDepotInvite(v *teamdir.View, path string) error {
+// checkWorkstationInvite validates --invite for a member's additional workstation.
+func checkWorkstationInvite(v *teamdir.View, path string) error {
 	switch {
 	case path == "":
 		return nil
@@ -109,11 +109,11 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 func (opts *addKeyOptions) inviteWorkstation(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invitePath != "":
-		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint), keys: []wire.Signer{key}, signKey: opts.sync.OrOrder.SignKey}
-		if err := file.write(ctx, c, p, secret.Text{}); err != nil {
+		file := &invitationFile{path: opts.invitePath, member: v.SignerName(key.Fingerprint), invitedKeys: []wire.Signer{key}, signKey: opts.sync.OrderOptions.SignKeyFile}
+		if err := file.recordAndWrite(ctx, c, p, secret.Text{}); err != nil {
 			return err
 		}
-		file.printUsage(c.Call)
+		file.printInstructions(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
 		c.Notef("The new workstation needs an invitation: %s", c.RerunCommand(command.WithFlagValue("invite", team.UnusedInviteFileName("laptop"))))
@@ -134,6 +134,6 @@ func addKeyAtPlane(ctx context.Context, c *factory.Call, key wire.Signer) error 
 	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
 		return err
 	}
-	_, err = client.AddKey(ctx, p.Login().Person(), key.Key)
+	_, err = client.AddPersonKey(ctx, p.Login().Person(), key.Key)
 	return err
 }

@@ -20,7 +20,7 @@ import (
 
 // limitFlags returns the flags that narrow the keys.
 func (opts *addOptions) limitFlags() command.Flags {
-	return opts.narrowing.TeamFlags().With(
+	return opts.keyLimits.TeamFlags().With(
 		command.Strings(&opts.onMachines, "on", "restrict limited keys to these `MACHINES`: names, or a selector such as site=moor"))
 }
 
@@ -61,9 +61,9 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
 }
 
-// warnIfUninvited warns if --allow-patches will have no effect yet. Release files are encrypted for the age key in a
+// warnIfPatchesNeedInvite warns if --allow-patches will have no effect yet. Release files are encrypted for the age key in a
 // job's invitation, so the job needs one.
-func (opts *addOptions) warnIfUninvited(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
+func (opts *addOptions) warnIfPatchesNeedInvite(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
 	isUninvited := func(key wire.Signer) bool {
 		return signerfile.AllowsPatches(key) && accepted.JobAgeKey(key.Fingerprint, time.Now()) == ""
 	}
@@ -84,7 +84,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	}
 
 	fetchAdmittedKeys(ctx, c, p)
-	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.sync.OrOrder.SignKey)); err != nil {
+	if err := team.Save(ctx, factory.TeamDeps(c, p, opts.sync.OrderOptions.SignKeyFile)); err != nil {
 		return nil, err
 	}
 
@@ -148,7 +148,7 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 			)
 	}
 
-	keys, err := opts.narrowing.UpdateExpiringKeys(own, time.Now())
+	keys, err := opts.keyLimits.UpdateExpiringKeys(own, time.Now())
 	if err == nil && len(keys) == 0 {
 		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
 	}
@@ -156,9 +156,9 @@ func (opts *addOptions) keysWithNewExpiry(c *factory.Call) ([]wire.Signer, error
 	return keys, err
 }
 
-// updatePlane updates the member's role and limits at the plane to match the member list, if the member already has a
+// updatePlaneAccess updates the member's role and limits at the plane to match the member list, if the member already has a
 // login.
-func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
+func (opts *addOptions) updatePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
 	if !p.Team().Mode().IsUpgraded() || (opts.invitePath != "" && !demote) { // the invitation does the rest
 		return nil

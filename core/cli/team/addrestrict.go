@@ -28,21 +28,21 @@ import (
 // has already changed, so each step only warns if it fails. None writes to standard output.
 type keyRestriction struct {
 	*addOptions
-	call         *factory.Call
-	plane        *localstate.Plane
-	confinedKeys []string // fingerprints
+	call                   *factory.Call
+	plane                  *localstate.Plane
+	restrictedFingerprints []string // fingerprints
 	// depotIsDown skips the steps that read the depot, because the keys keep full access while those wait.
 	depotIsDown bool
 }
 
-// recordVerdicts must run before the member list changes.
-func (r *keyRestriction) recordVerdicts(ctx context.Context) {
+// recordReleaseVerdicts must run before the member list changes.
+func (r *keyRestriction) recordReleaseVerdicts(ctx context.Context) {
 	r.depotIsDown = isDepotDown(ctx, r.call.Factory)
 	if r.depotIsDown {
 		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.Name)
 		return
 	}
-	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confinedKeys...)
+	releasecmd.RecordVersionVerdicts(ctx, r.call, r.sync.OrderOptions.SignKeyFile, r.restrictedFingerprints...)
 }
 
 // isDepotDown reports whether two requests have failed to reach the depot. One failure may be a brief stall.
@@ -69,32 +69,32 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 	return failedOnce && probeFails()
 }
 
-// cancelDisallowedWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
+// cancelAndReportOrders cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
 // machine could still run them.
-func (r keyRestriction) cancelDisallowedWork(ctx context.Context) {
+func (r keyRestriction) cancelAndReportOrders(ctx context.Context) {
 	c := r.call
-	work, err := r.cancelOrders(ctx)
+	work, err := r.cancelDisallowedOrders(ctx)
 	work.printSummary(c.Call, r.Name)
 
 	var held []string
-	for _, v := range work.versions {
+	for _, v := range work.releaseVersions {
 		held = append(held, v.Version.Name)
 	}
 	for _, name := range slices.Compact(held) {
-		noteKeepReleaseHint(c.Call, name, r.Name)
+		printKeepReleaseHint(c.Call, name, r.Name)
 	}
 
 	isStillWanted := func(o wire.OrderRecord) bool { return o.Release != nil && !slices.Contains(held, o.Release.Name) }
-	if slices.ContainsFunc(work.waiting, isStillWanted) {
+	if slices.ContainsFunc(work.waitingOrders, isStillWanted) {
 		c.Notef("to replace the cancelled release orders, run: fleet release sync")
 	}
 
 	if err != nil {
-		r.warnOfOrders(err)
+		r.warnOfUncancelledOrders(err)
 	}
 }
 
-func (r keyRestriction) warnOfOrders(err error) {
+func (r keyRestriction) warnOfUncancelledOrders(err error) {
 	r.call.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
 	r.call.Notef("  rerunning this command does not cancel them, so use fleet order cancel; to list them: fleet order ls --state waiting")
 }
@@ -104,39 +104,39 @@ func (r keyRestriction) warnOfUnsentList() {
 	r.call.Notef("  that also resends any member list changes that %s had queued", r.Name)
 }
 
-// cancelOrders returns the cancelled orders, the running ones and the held versions, even after an error.
-func (r keyRestriction) cancelOrders(ctx context.Context) (work authoredWork, err error) {
-	client, err := batchcmd.Open(r.call, reach.OverLinks(), r.sync.OrOrder.SignKey)
+// cancelDisallowedOrders returns the cancelled orders, the running ones and the held versions, even after an error.
+func (r keyRestriction) cancelDisallowedOrders(ctx context.Context) (work authoredWork, err error) {
+	client, err := batchcmd.Open(r.call, reach.OverLinks(), r.sync.OrderOptions.SignKeyFile)
 	if err != nil {
 		return work, err
 	}
 	defer client.Close()
 
-	logins, loginsErr := r.planeUsers(ctx, client)
+	logins, loginsErr := r.memberPlaneUsers(ctx, client)
 	var records *batch.TeamRecords
 	if !r.depotIsDown {
 		records = client.TeamRecords(client.Depot)
 	}
-	ordersErr := work.findOrders(ctx, client, records, r.confinedKeys, logins)
+	ordersErr := work.findOrders(ctx, client, records, r.restrictedFingerprints, logins)
 
 	var unattributed []wire.OrderRecord
-	if !isConfined(r.plane.Team(), r.Name) { // the member's other key may have signed them
+	if !hasOnlyLimitedKeys(r.plane.Team(), r.Name) { // the member's other key may have signed them
 		unattributed = work.dropUnattributed(records.AuthorOf)
 	}
 
 	var versionsErr error
 	if !r.depotIsDown {
-		versionsErr = work.findVersions(ctx, client, r.confinedKeys)
+		versionsErr = work.findVersions(ctx, client, r.restrictedFingerprints)
 	}
 
-	isAllowed := func(o wire.OrderRecord) bool { return r.allowsOrder(o, records, work.versions) }
-	work.waiting = slices.DeleteFunc(work.waiting, isAllowed)
-	work.running = slices.DeleteFunc(work.running, isAllowed)
-	work.versions = slices.DeleteFunc(work.versions, func(v history.KeyDependency) bool { return !v.Held })
+	isAllowed := func(o wire.OrderRecord) bool { return r.allowsOrder(o, records, work.releaseVersions) }
+	work.waitingOrders = slices.DeleteFunc(work.waitingOrders, isAllowed)
+	work.runningOrders = slices.DeleteFunc(work.runningOrders, isAllowed)
+	work.releaseVersions = slices.DeleteFunc(work.releaseVersions, func(v history.KeyDependency) bool { return !v.Held })
 
 	for _, o := range unattributed {
 		isSame := func(other wire.OrderRecord) bool { return other.Machine == o.Machine && other.ID == o.ID }
-		if !slices.ContainsFunc(work.waiting, isSame) && !isAllowed(o) {
+		if !slices.ContainsFunc(work.waitingOrders, isSame) && !isAllowed(o) {
 			r.call.Notef("fleet: warning: cannot tell which of %s's keys signed a waiting order; to cancel it: fleet order cancel %s",
 				r.Name, command.Quote(phrase.QualifiedOrderID(o)))
 		}
@@ -149,19 +149,19 @@ func (r keyRestriction) cancelOrders(ctx context.Context) (work authoredWork, er
 // dropUnattributed removes the orders that have no known author, and returns the waiting ones among them.
 func (w *authoredWork) dropUnattributed(authorOf func(wire.OrderRecord) string) (waiting []wire.OrderRecord) {
 	isUnattributed := func(o wire.OrderRecord) bool { return authorOf(o) == "" }
-	for _, o := range w.waiting {
+	for _, o := range w.waitingOrders {
 		if isUnattributed(o) {
 			waiting = append(waiting, o)
 		}
 	}
 
-	w.waiting = slices.DeleteFunc(w.waiting, isUnattributed)
-	w.running = slices.DeleteFunc(w.running, isUnattributed)
+	w.waitingOrders = slices.DeleteFunc(w.waitingOrders, isUnattributed)
+	w.runningOrders = slices.DeleteFunc(w.runningOrders, isUnattributed)
 	return waiting
 }
 
-// planeUsers returns the member's users at the plane, to find orders that have no record.
-func (r keyRestriction) planeUsers(ctx context.Context, client *batchcmd.Client) ([]string, error) {
+// memberPlaneUsers returns the member's users at the plane, to find orders that have no record.
+func (r keyRestriction) memberPlaneUsers(ctx context.Context, client *batchcmd.Client) ([]string, error) {
 	known, err := client.Client.Persons(ctx)
 	return team.LoginsOf(r.plane.Team(), known.Persons, r.Name), err
 }
@@ -173,17 +173,17 @@ func (r keyRestriction) allowsOrder(o wire.OrderRecord, records *batch.TeamRecor
 		slices.ContainsFunc(versions, func(v history.KeyDependency) bool { return v.Version == *o.Release && !v.Held })
 
 	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
-		if !slices.Contains(r.confinedKeys, key.Fingerprint) || !key.IsValidOn(audienceKey.Value) {
+		if !slices.Contains(r.restrictedFingerprints, key.Fingerprint) || !key.IsValidOn(audienceKey.Value) {
 			return false
 		}
 		return records.IsWithinLimits(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
 	})
 }
 
-// sendList is fleet team sync, with its results on standard error. It does not wait for machines without SSH, which may
+// syncMemberList is fleet team sync, with its results on standard error. It does not wait for machines without SSH, which may
 // not check in for minutes. Their order precedes any that the key submits later.
-func (r keyRestriction) sendList(ctx context.Context) {
-	r.sync.OrOrder.Detach = true
+func (r keyRestriction) syncMemberList(ctx context.Context) {
+	r.sync.OrderOptions.Detach = true
 	notes := *r.call.Call
 	notes.JSON = false
 	notes.Stdout = notes.Stderr
@@ -193,7 +193,7 @@ func (r keyRestriction) sendList(ctx context.Context) {
 		err = r.sync.RunOnAll(ctx, e, r.plane)
 		e.Close()
 	}
-	if err == nil || isOnlyWaiting(err) {
+	if err == nil || isOnlyAwaitingMachines(err) {
 		return
 	}
 
@@ -203,14 +203,14 @@ func (r keyRestriction) sendList(ctx context.Context) {
 	r.warnOfUnsentList()
 }
 
-// noteRemainingAccess says what access is left. It first waits for reports from the machines that just received the member list, so
+// reportRemainingAccess says what access is left. It first waits for reports from the machines that just received the member list, so
 // that the next overview does not list them.
-func (r keyRestriction) noteRemainingAccess(ctx context.Context) {
+func (r keyRestriction) reportRemainingAccess(ctx context.Context) {
 	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.wasDelivered) }
-	for end := time.Now().Add(reportsTimeout); ; {
+	for end := time.Now().Add(signerReportsTimeout); ; {
 		staleAccess, _ := findStaleAccess(ctx, r.call, r.plane) // the sync has reported an unreachable plane
 		if !slices.ContainsFunc(staleAccess.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
-			printRestricted(r.call.Stderr, staleAccess.RestrictedKeys)
+			printUnenforcedLimits(r.call.Stderr, staleAccess.RestrictedKeys)
 			break
 		}
 	}

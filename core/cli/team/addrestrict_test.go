@@ -15,10 +15,10 @@ func TestOrderOfUnknownKeyIsListedButNotCancelled(t *testing.T) { // R49
 		{"no record", "", 1, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			work := authoredWork{waiting: []wire.OrderRecord{{ID: "o"}}}
+			work := authoredWork{waitingOrders: []wire.OrderRecord{{ID: "o"}}}
 			listed := work.dropUnattributed(func(wire.OrderRecord) string { return tt.author })
-			if len(listed) != tt.wantListed || len(work.waiting) != tt.wantCancelled {
-				t.Errorf("got %d listed and %d cancelled, want %d and %d", len(listed), len(work.waiting), tt.wantListed, tt.wantCancelled)
+			if len(listed) != tt.wantListed || len(work.waitingOrders) != tt.wantCancelled {
+				t.Errorf("got %d listed and %d cancelled, want %d and %d", len(listed), len(work.waitingOrders), tt.wantListed, tt.wantCancelled)
 			}
 		})
 	}

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// amendedKeys returns the keys for --keep-limits.
-func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
+// keysWithAmendedLimits returns the keys for --keep-limits.
+func (opts *addOptions) keysWithAmendedLimits(c *factory.Call) ([]wire.Signer, error) {
 	p, err := teamautosave.RequireTeamPlane(c)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 	}
 
 	for i := range keys {
-		if keys[i], err = opts.narrowing.Amend(keys[i], time.Now()); err != nil {
+		if keys[i], err = opts.keyLimits.Amend(keys[i], time.Now()); err != nil {
 			return nil, fmt.Errorf("with --keep-limits: %w", err)
 		}
 	}
@@ -51,8 +51,8 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 	return keys, nil
 }
 
-// printRights prints an existing member's keys before and after the change.
-func (opts *addOptions) printRights(c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
+// printRightsChange prints an existing member's keys before and after the change.
+func (opts *addOptions) printRightsChange(c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	if len(change.Before) == 0 || c.WantsJSON() {
 		return nil
 	}

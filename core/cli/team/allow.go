@@ -55,13 +55,13 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			noteLinkOptions(c.Call, m.DisplayName(), m.Link.PartsToApprove())
+			printLinkCommand(c.Call, m.DisplayName(), m.Link.PartsToApprove())
 			commands = append(commands, m.Link.PartsToApprove())
 		}
 	}
 
 	if len(commands) == 0 {
-		return printTeam(c, p, "No links need confirmation.")
+		return uploadAndPrintSummary(c, p, "No links need confirmation.")
 	}
 	if err := opts.confirm(ctx, c.Call); err != nil {
 		return err
@@ -72,11 +72,11 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return printTeam(c, p, "")
+	return uploadAndPrintSummary(c, p, "")
 }
 
-// noteLinkOptions shows exactly what a link would run.
-func noteLinkOptions(c *command.Call, machine, choices string) {
+// printLinkCommand shows exactly what a link would run.
+func printLinkCommand(c *command.Call, machine, choices string) {
 	c.Notef("%s: %s", machine, printable.Verbatim(choices))
 }
 

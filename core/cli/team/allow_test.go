@@ -10,7 +10,7 @@ import (
 func TestAllowAddsNoPlaneToProxyCommand(t *testing.T) { // R58
 	got := clitest.PrintedWithPlane(func(c *command.Call) error {
 		c.Notef("fleet ls")
-		noteLinkOptions(c, "db", "ProxyCommand fleet ls")
+		printLinkCommand(c, "db", "ProxyCommand fleet ls")
 		return nil
 	})
 	if want := "fleet --plane A ls\ndb: ProxyCommand fleet ls\n"; got != want {

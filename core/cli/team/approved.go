@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// SyncApproved queues an order with the team's member lists for newly approved or admitted machines, because the list
+// QueueSyncForApproved queues an order with the team's member lists for newly approved or admitted machines, because the list
 // in their bundle may be outdated (R49). The approval itself is too small to carry the lists. It does not wait for the
 // machines.
-func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
+func QueueSyncForApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.MemberLists().Deliverable()
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
 		return err // the team has only its first member list, which every bundle contains
@@ -28,7 +28,7 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 		return err
 	}
 
-	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{List: *list, InForce: inForce}, changeNumber: agentmaint.ChangeNumberFlag()}
+	s := &syncRun{opts: new(syncOptions), plane: p, ListDelivery: team.ListDelivery{List: *list, InForce: inForce}, changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.UpdateSince(""); all.Size() > team.OrderStepBytes {

@@ -16,26 +16,26 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxMachinesQueried limits how many machines fetchLists connects to. The plane reports which machines have other member lists,
+// maxMachinesQueried limits how many machines fetchMissingLists connects to. The plane reports which machines have other member lists,
 // and could name them all.
 const maxMachinesQueried = 16
 
 // forkCheckTimeout is how long a silent depot or plane may delay a change to the member list.
 const forkCheckTimeout = 3 * time.Second
 
-// fetchLists downloads the member lists that the built-in depot or a linked machine has and this workstation is
+// fetchMissingLists downloads the member lists that the built-in depot or a linked machine has and this workstation is
 // missing, and adds the valid ones to the team's directory. If the depot or a machine does not respond, it only prints
 // a message.
-func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, signKey string) error {
+func fetchMissingLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, signKey string) error {
 	inForce, _ := p.MemberLists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
 		return nil
 	}
 
-	f := &listFetcher{env: e, plane: p, inForce: inForce}
-	f.noteFailure("the depot", f.fromDepot(ctx, signKey))
-	f.noteFailure("the machines", f.fromMachines(ctx))
-	if len(f.lists) == 0 {
+	f := &listFetcher{env: e, plane: p, knownLists: inForce}
+	f.printFetchError("the depot", f.fromDepot(ctx, signKey))
+	f.printFetchError("the machines", f.fromMachines(ctx))
+	if len(f.fetchedLists) == 0 {
 		return ctx.Err()
 	}
 
@@ -44,35 +44,35 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, sig
 		return err
 	}
 	defer editor.Close()
-	return editor.AddLists(ctx, f.lists)
+	return editor.AddLists(ctx, f.fetchedLists)
 }
 
 type listFetcher struct {
-	env     *installenv.Env
-	plane   *localstate.Plane
-	inForce *teamlist.InForce
-	lists   []teamlist.File // not verified
+	env          *installenv.Env
+	plane        *localstate.Plane
+	knownLists   *teamlist.InForce
+	fetchedLists []teamlist.File // not verified
 }
 
-func (f *listFetcher) noteFailure(party string, err error) {
+func (f *listFetcher) printFetchError(party string, err error) {
 	if err != nil {
 		f.env.Call.Notef("cannot fetch the member lists from %s: %s", party, err)
 	}
 }
 
 func (f *listFetcher) isMissingList(d teamlist.Digest) bool {
-	return d.Valid() && !f.inForce.HasList(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
+	return d.Valid() && !f.knownLists.HasList(d) && !slices.ContainsFunc(f.fetchedLists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
-// keepNewLists collects the unknown member lists from a response of the depot or a machine.
-func (f *listFetcher) keepNewLists(text []byte, err error) error {
+// collectUnknownLists collects the unknown member lists from a response of the depot or a machine.
+func (f *listFetcher) collectUnknownLists(text []byte, err error) error {
 	if err != nil {
 		return err
 	}
 	update, err := teamlist.ParseUpdate(text)
 	for _, file := range update.Lists {
-		if !f.inForce.HasList(file.Digest()) {
-			f.lists = append(f.lists, file)
+		if !f.knownLists.HasList(file.Digest()) {
+			f.fetchedLists = append(f.fetchedLists, file)
 		}
 	}
 	return err
@@ -85,7 +85,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	}
 	defer client.Close()
 
-	state, err := client.TeamState(ctx, f.inForce.Head.Team)
+	state, err := client.TeamState(ctx, f.knownLists.Head.Team)
 	if err != nil || !f.isMissingList(teamlist.Digest(state.List)) {
 		return err
 	}
@@ -93,7 +93,7 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	key := factory.TeamDeps(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
 
-	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) {
+	return f.collectUnknownLists(client.TeamChain(ctx, f.knownLists.Head.Team, func(message []byte) ([]byte, error) {
 		return key.Sign(message, wire.NamespaceDepotTeam)
 	}))
 }
@@ -122,9 +122,9 @@ func (f *listFetcher) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.MachineID].Team
-		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.inForce.Head.TeamDigest()) && f.isMissingList(teamlist.Digest(report.ListDigest)) {
+		if asked < maxMachinesQueried && report != nil && report.Identity == string(f.knownLists.Head.TeamDigest()) && f.isMissingList(teamlist.Digest(report.ListDigest)) {
 			asked++
-			f.noteFailure(link.MachineName, f.keepNewLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
+			f.printFetchError(link.MachineName, f.collectUnknownLists(installer.RunAgentd(ctx, link, nil, "signers", "show")))
 		}
 	}
 
@@ -144,7 +144,7 @@ func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 
 	asking, cancel := context.WithTimeout(ctx, forkCheckTimeout)
 	defer cancel()
-	if fault.CodeOf(teamautosave.CheckMaySeal(asking, c, p, client)) != "team_list_older" {
+	if fault.CodeOf(teamautosave.CheckMemberListCurrent(asking, c, p, client)) != "team_list_older" {
 		return
 	}
 

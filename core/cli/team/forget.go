@@ -19,9 +19,9 @@ import (
 )
 
 type forgetOptions struct {
-	keepMachines bool
-	discard      bool
-	since        string
+	keepMachines          bool
+	discardPendingUploads bool
+	since                 string
 }
 
 func forgetCommand() *command.Command {
@@ -43,7 +43,7 @@ everything that this workstation received after that time.`,
 		MaxArgs: 1,
 		Flags: command.Flags{
 			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
-			command.Bool(&opts.discard, "discard", "also discard changes that have not been uploaded to the depot"),
+			command.Bool(&opts.discardPendingUploads, "discard", "also discard changes that have not been uploaded to the depot"),
 			command.String(&opts.since, "since", "", "with --keep-machines, drop everything received since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
 		Run: factory.AdaptRun(opts.run),
@@ -80,7 +80,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 		return fault.New(fault.NotFound, "no_team", "this workstation does not use a team in %s", dir)
 	}
 
-	if team.CountPendingUploads(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
+	if team.CountPendingUploads(c.Factory.Dirs, v) > 0 && !opts.discardPendingUploads && !opts.keepMachines {
 		return fault.New(fault.Refused, factory.CodeUnstored, "this workstation has changes that have not been uploaded to the depot").
 			WithSteps(
 				remedy.Fix("to upload them", "team", "status"),
@@ -89,7 +89,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if !since.IsZero() {
-		if v, err = rollBackPlanes(ctx, c, v, planes, since); err != nil {
+		if v, err = rollBackLocalMachines(ctx, c, v, planes, since); err != nil {
 			return err
 		}
 	}
@@ -123,9 +123,9 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	return rmtree.Remove(state)
 }
 
-// rollBackPlanes resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
+// rollBackLocalMachines resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
 // as of that time.
-func rollBackPlanes(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
+func rollBackLocalMachines(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
 	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
 	if err != nil {
 		return nil, err

@@ -71,7 +71,7 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return printTeam(c, p, commitReminder(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
+	return uploadAndPrintSummary(c, p, commitReminder(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
 		team.SoleAdminAdvice(p.Team(), p.Login().KeyFingerprint()))
 }
 

@@ -18,11 +18,11 @@ import (
 
 // invitationFile is the file of --invite.
 type invitationFile struct {
-	path, member string
-	keys         []wire.Signer // or none, for all keys of the member
-	signKey      string
-	replaces     string // see invitation.Invitation
-	content      invitation.Invitation
+	path, member        string
+	invitedKeys         []wire.Signer // or none, for all keys of the member
+	signKey             string
+	replacedFingerprint string // see invitation.Invitation
+	content             invitation.Invitation
 }
 
 func checkInvitePath(path string) error {
@@ -39,8 +39,8 @@ func checkInvitePath(path string) error {
 	return nil
 }
 
-// writeWithAccess gives the member a login at the plane, and then writes the invitation.
-func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
+// grantLoginAndWrite gives the member a login at the plane, and then writes the invitation.
+func (f *invitationFile) grantLoginAndWrite(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
@@ -49,14 +49,14 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p
 	if err != nil {
 		return err
 	}
-	return f.write(ctx, c, p, atPlane)
+	return f.recordAndWrite(ctx, c, p, atPlane)
 }
 
-// write records the invitation in the team's directory, and writes the file. "atPlane" is the plane's own invitation
+// recordAndWrite records the invitation in the team's directory, and writes the file. "atPlane" is the plane's own invitation
 // secret, or empty if the plane already knows the member's keys.
-func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localstate.Plane, atPlane secret.Text) (err error) {
+func (f *invitationFile) recordAndWrite(ctx context.Context, c *factory.Call, p *localstate.Plane, atPlane secret.Text) (err error) {
 	var fingerprints []string
-	for _, key := range f.keys {
+	for _, key := range f.invitedKeys {
 		fingerprints = append(fingerprints, key.Fingerprint)
 	}
 
@@ -68,13 +68,13 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 	}
 
 	f.content.Secret = atPlane
-	f.content.ReplacedKey = f.replaces
+	f.content.ReplacedKey = f.replacedFingerprint
 	f.content.TeamPin = p.Team().Chain.Pin
 	return people.WriteInvitation(c.Call, f.path, f.content)
 }
 
-// printUsage says how the file is used.
-func (f *invitationFile) printUsage(c *command.Call) {
+// printInstructions says how the file is used.
+func (f *invitationFile) printInstructions(c *command.Call) {
 	name := command.Quote(filepath.Base(f.path))
 	variables := factory.InviteVariable + "=" + name + " FLEET_SIGN_KEY=KEY"
 	switch {

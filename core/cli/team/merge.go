@@ -31,7 +31,7 @@ from machines that it can reach over SSH.
 After a merge, fleet runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
-			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.OrderOptions.SignKeyFile),
 		),
 		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error { return runMerge(ctx, e, c, opts) })),
 	}
@@ -43,7 +43,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 		return err
 	}
 
-	if err := fetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
+	if err := fetchMissingLists(ctx, e, p, opts.OrderOptions.SignKeyFile); err != nil {
 		return err
 	}
 
@@ -58,12 +58,12 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 		return c.ConfirmIfInteractive(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
 
-	merged, err := team.Merge(ctx, factory.TeamDeps(c, p, opts.OrOrder.SignKey), agree)
+	merged, err := team.Merge(ctx, factory.TeamDeps(c, p, opts.OrderOptions.SignKeyFile), agree)
 	if err != nil {
 		return err
 	}
 	if !merged {
-		return printTeam(c, p, "The member list has not forked.")
+		return uploadAndPrintSummary(c, p, "The member list has not forked.")
 	}
 
 	syncErr := opts.RunOnAll(ctx, e, p)

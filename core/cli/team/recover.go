@@ -18,9 +18,9 @@ import (
 )
 
 type recoverOptions struct {
-	url, pin string
-	id       string
-	keyFile  string
+	depotURL, depotPin string
+	teamID             string
+	keyFile            string
 }
 
 func recoverCommand() *command.Command {
@@ -40,11 +40,11 @@ command again.
 
 If the team has another administrator, ask them for an invitation instead.`,
 		MaxArgs:    1,
-		Positional: []*string{&opts.url},
+		Positional: []*string{&opts.depotURL},
 		Flags: command.JSONFlags(false).With(
-			command.String(&opts.pin, "pin", "", "the `PIN` of the depot"),
+			command.String(&opts.depotPin, "pin", "", "the `PIN` of the depot"),
 			command.String(&opts.keyFile, "key", "", "your private key `FILE` (default: as for fleet login)"),
-			command.String(&opts.id, "id", "", "the team's `ID`, if you have several teams in the depot"),
+			command.String(&opts.teamID, "id", "", "the team's `ID`, if you have several teams in the depot"),
 		),
 		SkipsSetup: true,
 		Run:        factory.AdaptRun(opts.run),
@@ -59,8 +59,8 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	use := useOptions{login: people.Login{KeyFile: opts.keyFile}}
-	p, err := use.openPlane(ctx, c, v)
+	use := useOptions{login: people.LoginOptions{KeyFile: opts.keyFile}}
+	p, err := use.openPlaneAndLogIn(ctx, c, v)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return printTeam(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
+	return uploadAndPrintSummary(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
 }
 
 // fetchDirectory gets the team's directory. It needs no login.
@@ -104,7 +104,7 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 	session := factory.TeamDeps(c, known, opts.keyFile)
 	session.Plane = nil
 
-	recovery, err := team.FindBackup(ctx, session, at, opts.id)
+	recovery, err := team.FindBackup(ctx, session, at, opts.teamID)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -120,21 +120,21 @@ func (opts *recoverOptions) fetchDirectory(ctx context.Context, c *factory.Call)
 
 func (opts *recoverOptions) depotLocation(f *factory.Factory) (at depot.Location, err error) {
 	findPin := remedy.Inspect("on the server, journalctl -u depotd shows the depot's URL and pin")
-	if opts.url == "" {
+	if opts.depotURL == "" {
 		chosen, err := f.DepotLocation()
 		if err != nil {
 			return at, err
 		}
-		if chosen == nil || chosen.Bucket != "" || opts.pin != "" {
+		if chosen == nil || chosen.Bucket != "" || opts.depotPin != "" {
 			return at, fault.Usagef("the URL of the built-in depot is missing").WithSteps(findPin)
 		}
 		return *chosen, nil
 	}
 
-	if at.URL, err = depot.ParseURL(opts.url); err != nil {
+	if at.URL, err = depot.ParseURL(opts.depotURL); err != nil {
 		return at, fault.Usagef("%w", err)
 	}
-	if at.Pin, err = depot.ParsePin(opts.pin); err != nil {
+	if at.Pin, err = depot.ParsePin(opts.depotPin); err != nil {
 		return at, fault.Usagef("cannot use --pin: %w", err).WithSteps(findPin)
 	}
 

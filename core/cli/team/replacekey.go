@@ -23,8 +23,8 @@ import (
 )
 
 type replaceKeyOptions struct {
-	file, oldKey, invitePath string
-	yes                      bool
+	newKeyFile, oldFingerprint, invitePath string
+	yes                                    bool
 }
 
 func replaceKeyCommand(b installenv.Build) *command.Command {
@@ -46,10 +46,10 @@ key's other waiting orders, then cancels them. Sessions that the old key started
 connection end too. The exit codes are the same as for fleet team rm.`,
 		MinArgs:    1,
 		MaxArgs:    1,
-		Positional: []*string{&opts.file},
+		Positional: []*string{&opts.newKeyFile},
 		Flags: command.Flags{
 			command.String(&opts.invitePath, "invite", "", "write an invitation for the new key to the new private `FILE`"),
-			command.String(&opts.oldKey, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
+			command.String(&opts.oldFingerprint, "old", "", "replace the key with this `FINGERPRINT` (default: your login key)"),
 			command.Bool(&opts.yes, "yes", "do not prompt for confirmation"),
 			command.JSONErrorsFlag(),
 		},
@@ -74,7 +74,7 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	}
 
 	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
-	if opts.invitePath != "" && opts.oldKey == "" {
+	if opts.invitePath != "" && opts.oldFingerprint == "" {
 		c.Notef("This replaces your own key. To replace a colleague's key, add --old FINGERPRINT.")
 	}
 
@@ -96,7 +96,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	}
 
 	v := p.Team()
-	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invitePath)); err != nil {
+	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkWorkstationInvite(v, opts.invitePath)); err != nil {
 		return nil, err
 	}
 	if c.Factory.Identity.HasAutomationToken() || p.Login().KeyFingerprint() == "" {
@@ -104,11 +104,11 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	}
 
 	r := &keyReplacement{call: c, plane: p}
-	if r.New, err = opts.newKey(c.Call); err != nil {
+	if r.New, err = opts.readNewKey(c.Call); err != nil {
 		return nil, err
 	}
 
-	r.Old = cmp.Or(strings.TrimSuffix(opts.oldKey, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().KeyFingerprint())
+	r.Old = cmp.Or(strings.TrimSuffix(opts.oldFingerprint, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().KeyFingerprint())
 	if r.Old == r.New.Fingerprint && r.Old == p.Login().KeyFingerprint() {
 		return r, nil
 	}
@@ -129,14 +129,14 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	return r, nil
 }
 
-// newKey reads the new key from FILE. If this workstation is going to use the key, newKey makes a test signature to be
+// readNewKey reads the new key from FILE. If this workstation is going to use the key, readNewKey makes a test signature to be
 // sure that it can.
-func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
+func (opts *replaceKeyOptions) readNewKey(c *command.Call) (wire.Signer, error) {
 	if opts.invitePath != "" {
-		return readOneKey(c, opts.file)
+		return readOneKey(c, opts.newKeyFile)
 	}
 
-	key, done, err := keyring.OpenLoginKey(c, "FILE", opts.file, nil)
+	key, done, err := keyring.OpenLoginKey(c, "FILE", opts.newKeyFile, nil)
 	if err != nil {
 		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("specify the private key; for another workstation's public key, add --invite FILE"))
 	}
@@ -151,13 +151,13 @@ func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
 }
 
 func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) error {
-	if err := r.addNewKey(ctx); err != nil {
+	if err := r.addNewKeyEverywhere(ctx); err != nil {
 		return err
 	}
 
 	switch {
 	case opts.invitePath == "":
-		if err := r.switchLogin(ctx, opts.file); err != nil {
+		if err := r.switchLogin(ctx, opts.newKeyFile); err != nil {
 			return err
 		}
 		return r.retireOldKey(ctx)
@@ -166,15 +166,15 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 	}
 
 	retireErr := r.retireOldKey(ctx)
-	if retireErr != nil && !isOnlyWaiting(retireErr) {
+	if retireErr != nil && !isOnlyAwaitingMachines(retireErr) {
 		return retireErr
 	}
 
 	return cmp.Or(r.writeInvitation(ctx, opts.invitePath, ""), retireErr)
 }
 
-// FinishReplacement returns the part of fleet login that removes the key which the invitation replaces.
-func FinishReplacement(b installenv.Build) people.FinishReplacement {
+// KeyReplacementFinisher returns the part of fleet login that removes the key which the invitation replaces.
+func KeyReplacementFinisher(b installenv.Build) people.FinishKeyReplacementFunc {
 	return func(ctx context.Context, c *factory.Call, old string) error {
 		c.Factory.FetchTeamOnce()
 		p, err := teamautosave.RequireTeamPlane(c)
@@ -203,14 +203,14 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 
 // withResumeHint adds the command that resumes the replacement to an error.
 func withResumeHint(err error, again string) error {
-	if err == nil || isOnlyWaiting(err) {
+	if err == nil || isOnlyAwaitingMachines(err) {
 		return err
 	}
 	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(withRerunCommand(remedy.Fix("to continue"), again))
 }
 
-// isOnlyWaiting reports whether err only means that some machines are offline and have yet to receive the change.
-func isOnlyWaiting(err error) bool {
+// isOnlyAwaitingMachines reports whether err only means that some machines are offline and have yet to receive the change.
+func isOnlyAwaitingMachines(err error) bool {
 	exit, is := errors.AsType[*command.SilentExit](err)
 	return is && exit.Status == fault.NotYet
 }

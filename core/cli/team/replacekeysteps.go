@@ -32,9 +32,9 @@ type keyReplacement struct {
 	plane *localstate.Plane
 }
 
-// session returns a team session that prints only warnings, because the usual messages about a removal would mislead
+// quietTeamDeps returns a team session that prints only warnings, because the usual messages about a removal would mislead
 // when the member stays.
-func (r *keyReplacement) session() team.Deps {
+func (r *keyReplacement) quietTeamDeps() team.Deps {
 	s := factory.TeamDeps(r.call, r.plane, "")
 	s.Quiet = true
 	return s
@@ -52,20 +52,20 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 	if err := r.call.Factory.LastTeamSyncError(); err != nil {
 		return err
 	}
-	if err := r.CheckPlane(ctx, r.session(), client.Client); err != nil {
+	if err := r.CheckPlane(ctx, r.quietTeamDeps(), client.Client); err != nil {
 		return err
 	}
 
-	work, err := r.findWork(ctx, client)
+	work, err := r.findOldKeyWork(ctx, client)
 	if err != nil {
 		return err
 	}
 
-	for _, v := range work.versions {
+	for _, v := range work.releaseVersions {
 		runsIt := func(o wire.OrderRecord) bool { return o.Release != nil && *o.Release == v.Version }
 		switch {
 		case v.Good:
-		case len(v.WaitingOrders) > 0, slices.ContainsFunc(work.running, runsIt):
+		case len(v.WaitingOrders) > 0, slices.ContainsFunc(work.runningOrders, runsIt):
 			return fault.New(fault.NotYet, wire.CodeConflict, "%s is still rolling out, and removing the old key would stop it", v.Version).
 				WithSteps(remedy.Inspect("wait until it is good, or cancel it; to see what it is waiting for", "release", "ls", v.Version.Name))
 		default:
@@ -74,7 +74,7 @@ func (r *keyReplacement) preflight(ctx context.Context) error {
 	}
 
 	var lost []string
-	for _, o := range work.waiting {
+	for _, o := range work.waitingOrders {
 		lost = append(lost, phrase.QualifiedOrderID(o))
 	}
 
@@ -117,17 +117,17 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 	return nil
 }
 
-// findWork returns the orders and versions that the old key signed. It omits two kinds of waiting order that need not
+// findOldKeyWork returns the orders and versions that the old key signed. It omits two kinds of waiting order that need not
 // be cancelled: releases, which are signed again, and member list updates, which bring the new key to offline machines.
-func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work authoredWork, err error) {
+func (r *keyReplacement) findOldKeyWork(ctx context.Context, client *batchcmd.Client) (work authoredWork, err error) {
 	keys := []string{r.Old}
 	err = errors.Join(work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, nil), work.findVersions(ctx, client, keys))
-	work.waiting = slices.DeleteFunc(work.waiting, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
+	work.waitingOrders = slices.DeleteFunc(work.waitingOrders, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
 	return work, err
 }
 
-// addNewKey gives the new key to the depot, the plane and the machines.
-func (r *keyReplacement) addNewKey(ctx context.Context) error {
+// addNewKeyEverywhere gives the new key to the depot, the plane and the machines.
+func (r *keyReplacement) addNewKeyEverywhere(ctx context.Context) error {
 	if r.plane.Login().KeyReplacedBy(r.plane.Login().KeyFingerprint()) == r.Old { // an earlier run has got past this step
 		return nil
 	}
@@ -138,22 +138,22 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 		return err
 	}
 
-	if err := r.AddNewKey(ctx, r.session()); err != nil {
+	if err := r.AddNewKey(ctx, r.quietTeamDeps()); err != nil {
 		return err
 	}
 	if err := f.UploadTeam(ctx, r.plane); err != nil {
 		return err
 	}
-	if _, err := team.GrantPlaneAccess(ctx, r.session(), client, r.Member); err != nil {
+	if _, err := team.GrantPlaneAccess(ctx, r.quietTeamDeps(), client, r.Member); err != nil {
 		return err
 	}
 
-	return r.sync(ctx, new(syncOptions))
+	return r.syncMachinesQuietly(ctx, new(syncOptions))
 }
 
-// sync sends the member list to all machines. It hides the per-machine output unless something fails, or a security key
+// syncMachinesQuietly sends the member list to all machines. It hides the per-machine output unless something fails, or a security key
 // needs prompts to touch it.
-func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
+func (r *keyReplacement) syncMachinesQuietly(ctx context.Context, opts *syncOptions) error {
 	var output lockedBuffer
 	quiet := *r.call.Call
 	quiet.JSON = false
@@ -170,7 +170,7 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	r.call.Notef("sending the new member list to the machines")
 	err = opts.RunOnAll(ctx, e, r.plane)
 	e.Close()
-	if err == nil || isOnlyWaiting(err) {
+	if err == nil || isOnlyAwaitingMachines(err) {
 		return nil
 	}
 
@@ -209,7 +209,7 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 		return err
 	}
 
-	login := people.Login{KeyFile: key}
+	login := people.LoginOptions{KeyFile: key}
 	if _, err := login.LogIn(ctx, r.call, r.plane.URL()); err != nil {
 		return err
 	}
@@ -234,11 +234,11 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 }
 
 func (r *keyReplacement) writeInvitation(ctx context.Context, path, replaces string) error {
-	file := &invitationFile{path: path, member: r.Member, keys: []wire.Signer{r.New}, replaces: replaces}
-	if err := file.write(ctx, r.call, r.plane, secret.Text{}); err != nil {
+	file := &invitationFile{path: path, member: r.Member, invitedKeys: []wire.Signer{r.New}, replacedFingerprint: replaces}
+	if err := file.recordAndWrite(ctx, r.call, r.plane, secret.Text{}); err != nil {
 		return err
 	}
-	file.printUsage(r.call.Call)
+	file.printInstructions(r.call.Call)
 	if replaces != "" {
 		r.call.Notef("That login removes the old key. Until then, both keys work.")
 	}
@@ -251,27 +251,27 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
 	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
 	if !r.plane.Team().List.IsFormer(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
-		releasecmd.RecordVerdicts(ctx, c, "", r.Old)
-		if _, err := removal.reSignVersions(ctx, c, []string{r.Old}); err != nil {
+		releasecmd.RecordVersionVerdicts(ctx, c, "", r.Old)
+		if _, err := removal.adoptGoodVersions(ctx, c, []string{r.Old}); err != nil {
 			return err
 		}
 	}
 
-	if err := r.cancelOrders(ctx); err != nil {
+	if err := r.cancelOldKeyOrders(ctx); err != nil {
 		return err
 	}
 	if err := r.removeFromList(ctx, removal.Removal); err != nil {
 		return err
 	}
-	if err := removal.removeAtPlane(ctx, c, r.plane); err != nil {
+	if err := removal.revokePlaneAccess(ctx, c, r.plane); err != nil {
 		return err
 	}
 
-	if err := r.sync(ctx, &removal.Sync); err != nil {
+	if err := r.syncMachinesQuietly(ctx, &removal.Sync); err != nil {
 		return err
 	}
 
-	staleAccess, err := removal.awaitStaleAccess(ctx, c, r.plane)
+	staleAccess, err := removal.findStaleAccessAfterSync(ctx, c, r.plane)
 	if err != nil {
 		return err
 	}
@@ -289,13 +289,13 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	return nil
 }
 
-func (r *keyReplacement) cancelOrders(ctx context.Context) error {
+func (r *keyReplacement) cancelOldKeyOrders(ctx context.Context) error {
 	client, err := batchcmd.Open(r.call, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	work, err := r.findWork(ctx, client)
+	work, err := r.findOldKeyWork(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -305,10 +305,10 @@ func (r *keyReplacement) cancelOrders(ctx context.Context) error {
 // removeFromList removes the old key from the member list. It then adds this workstation again, because the old key may
 // have signed its entry.
 func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Removal) error {
-	if err := removal.RemoveFromList(ctx, r.session(), nil); err != nil {
+	if err := removal.RemoveFromList(ctx, r.quietTeamDeps(), nil); err != nil {
 		return err
 	}
-	if err := team.AddComputer(ctx, r.session()); err != nil {
+	if err := team.AddComputer(ctx, r.quietTeamDeps()); err != nil {
 		return err
 	}
 	return r.call.Factory.UploadTeam(ctx, r.plane)

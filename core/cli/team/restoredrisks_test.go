@@ -31,10 +31,10 @@ func TestBackupWithoutMachinesIsRiskIfOthersCanRemove(t *testing.T) { // R54
 			for _, isSetup := range []bool{true, false} {
 				var said strings.Builder
 				call := &command.Call{Stderr: command.NewText(&said), Getenv: func(string) string { return "" }}
-				r := &restoredServer{call: factory.CallOf(call), plane: plane, login: &people.Login{NeedsMachines: isSetup},
-					restoreInfo: team.RestoreInfo{CurrentMember: "dana"}, witnesses: team.Witnesses{MachineCount: c.machines}}
+				r := &serverReopening{call: factory.CallOf(call), plane: plane, loginOptions: &people.LoginOptions{TreatEmptyBackupAsRisk: isSetup},
+					restoreInfo: team.RestoreInfo{CurrentMember: "dana"}, machineWitnesses: team.Witnesses{MachineCount: c.machines}}
 
-				err := r.checkAnyWitness()
+				err := r.checkBackupHasMachines()
 				if (err != nil) != (c.isRisk && isSetup) || (said.Len() > 0) != (c.isRisk && !isSetup) {
 					t.Errorf("in fleet setup: %t; got the error %v and the warning %q", isSetup, err, &said)
 				}

@@ -18,14 +18,14 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 	}{
 		"the report is there":  {0, 0, []string{"asleep"}},
 		"the report is late":   {10 * time.Second, 10 * time.Second, []string{"asleep"}},
-		"the report is absent": {time.Hour, reportsTimeout, []string{"asleep", "awake"}},
+		"the report is absent": {time.Hour, signerReportsTimeout, []string{"asleep", "awake"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
 				r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
-				staleAccess, err := r.awaitReports(t.Context(), func() (team.StaleAccess, error) {
+				staleAccess, err := r.pollStaleAccess(t.Context(), func() (team.StaleAccess, error) {
 					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
 					if time.Since(start) < c.reportAfter {
 						key.Still = append(key.Still, "awake")
@@ -49,7 +49,7 @@ func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r.Sync.recordDelivered(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
 		staleAccess := team.StaleAccess{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
-		if got := r.expectsReport(staleAccess); got != want {
+		if got := r.expectsSignerReport(staleAccess); got != want {
 			t.Errorf("%s: want %t, got %t", machine, want, got)
 		}
 	}

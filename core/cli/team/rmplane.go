@@ -19,10 +19,10 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// removeAtPlane revokes the member's access at the plane. It locks the member's user, or removes just the removed keys
+// revokePlaneAccess revokes the member's access at the plane. It locks the member's user, or removes just the removed keys
 // and any keys that they added. When a whole member is removed, it also revokes a job's token, an open invitation and
 // unused admissions.
-func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
+func (r *removeOptions) revokePlaneAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
@@ -34,9 +34,9 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 	}
 
 	for _, person := range persons.Persons {
-		end := r.removeKeys
+		end := r.removePlaneKeys
 		if team.IsLeaver(p.Team(), r.Name, person) {
-			end = r.lockOut
+			end = r.lockPlaneUser
 		}
 		if err := end(ctx, c.Call, p, client, person); err != nil {
 			return err
@@ -82,15 +82,15 @@ func (r *removeOptions) revokeInvitationAndToken(ctx context.Context, c *command
 		return err
 	}
 	if !isInvited {
-		r.todoCall(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
+		r.withTodoOutput(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
 	}
 
 	return nil
 }
 
-// lockOut locks a user at the plane, which revokes their logins, tokens and waiting orders. It then deletes their
+// lockPlaneUser locks a user at the plane, which revokes their logins, tokens and waiting orders. It then deletes their
 // unused admissions.
-func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removeOptions) lockPlaneUser(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
@@ -106,33 +106,33 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 		c.Notef("cancelled %s of %s", phrase.CountWithNoun(did.CancelledOrders, "waiting order", "waiting orders"), person.Name)
 	}
 
-	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
+	return r.deleteUnusedAdmissions(ctx, c, p, client, person.Name)
 }
 
-// removeKeys deletes the removed keys from a plane user who is not being locked, and reports the access that this user
+// removePlaneKeys deletes the removed keys from a plane user who is not being locked, and reports the access that this user
 // still has.
-func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
+func (r *removeOptions) removePlaneKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	former := r.FormerKeys(p.Team())
 	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.IsRevokedWith(p.Team(), key, former...) })
 	for _, key := range keys {
-		if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
+		if _, err := client.RemovePersonKey(ctx, person.Name, key.Fingerprint); err != nil {
 			return err
 		}
 		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 	}
 
 	if len(keys) > 0 && len(person.Tokens) > 0 {
-		r.todoCall(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
+		r.withTodoOutput(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil
 	}
 
 	r.hasAmbiguousUser = true
-	r.todoCall(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
+	r.withTodoOutput(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
 		person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
-		r.todoCall(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
+		r.withTodoOutput(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
 
 	return nil
@@ -147,9 +147,9 @@ func revokeToken(ctx context.Context, c *command.Call, client *planeclient.Clien
 	return err
 }
 
-// withdrawAdmissions deletes the user's machines that were admitted but have not joined. Lock the user first, so that
+// deleteUnusedAdmissions deletes the user's machines that were admitted but have not joined. Lock the user first, so that
 // they cannot admit more.
-func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
+func (r *removeOptions) deleteUnusedAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
 	var unused []wire.Machine
 	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: person, Presence: wire.Never}, func(m wire.Machine, _ int) error {
 		if m.Admission != nil {
@@ -179,12 +179,12 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
-	return team.Save(ctx, factory.TeamDeps(factory.CallOf(&text), p, r.Sync.OrOrder.SignKey))
+	return team.Save(ctx, factory.TeamDeps(factory.CallOf(&text), p, r.Sync.OrderOptions.SignKeyFile))
 }
 
-// restoreLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
+// resetPlaneLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
 // holds the entries from before the removal.
-func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
+func (r *removeOptions) resetPlaneLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.ConnectPlane()
 	restored := r.newMachineNotes(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
@@ -198,51 +198,51 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 		dropped := team.NewLabelDispute(entry, was.LabelsForPlane())
 		err = connectErr
 		if err == nil {
-			_, err = client.Label(ctx, entry.ID, dropped.ResetPlaneRequest())
+			_, err = client.UpdateLabels(ctx, entry.ID, dropped.ResetPlaneRequest())
 		}
 		if err == nil {
 			restored.add(dropped.Name)
 			continue
 		}
 
-		r.todoCall(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntryCommand())
+		r.withTodoOutput(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntryCommand())
 		if fault.Of(err).ExitStatus == fault.Unreachable {
 			connectErr = err // further attempts would only wait
 		}
 	}
 }
 
-// reportsTimeout is how long fleet waits for the reports of machines that have just changed their signers.
-const reportsTimeout = 20 * time.Second
+// signerReportsTimeout is how long fleet waits for the reports of machines that have just changed their signers.
+const signerReportsTimeout = 20 * time.Second
 
 // reportPollDelay is the time between two requests for those reports.
 const reportPollDelay = 500 * time.Millisecond
 
-// awaitStaleAccess returns where the removed keys are still accepted. Machines report their signers a few seconds after a
+// findStaleAccessAfterSync returns where the removed keys are still accepted. Machines report their signers a few seconds after a
 // change, so it first waits for reports from those that just received the member list.
-func (r *removeOptions) awaitStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.StaleAccess, error) {
-	return r.awaitReports(ctx, func() (team.StaleAccess, error) { return findStaleAccess(ctx, c, p) })
+func (r *removeOptions) findStaleAccessAfterSync(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.StaleAccess, error) {
+	return r.pollStaleAccess(ctx, func() (team.StaleAccess, error) { return findStaleAccess(ctx, c, p) })
 }
 
-func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.StaleAccess, error)) (team.StaleAccess, error) {
-	end := time.Now().Add(reportsTimeout)
+func (r *removeOptions) pollStaleAccess(ctx context.Context, find func() (team.StaleAccess, error)) (team.StaleAccess, error) {
+	end := time.Now().Add(signerReportsTimeout)
 	for {
 		staleAccess, err := find()
 		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added
 			staleAccess.FormerKeys = slices.DeleteFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
 		}
-		if err != nil || !r.expectsReport(staleAccess) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+		if err != nil || !r.expectsSignerReport(staleAccess) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
 			return staleAccess, err
 		}
 	}
 }
 
-// expectsReport reports whether it is worth waiting, because a machine that just received the member list has not
+// expectsSignerReport reports whether it is worth waiting, because a machine that just received the member list has not
 // confirmed the removal yet.
 //
 // That includes a key that is still in authorized_keys. The agent reports the new list before the order edits that
 // file, and the sync would have failed if the key had stayed.
-func (r *removeOptions) expectsReport(staleAccess team.StaleAccess) bool {
+func (r *removeOptions) expectsSignerReport(staleAccess team.StaleAccess) bool {
 	canConfirm := func(machine string) bool {
 		return r.Sync.wasDelivered(machine) && !slices.Contains(staleAccess.OlderAgents, machine)
 	}

@@ -24,14 +24,14 @@ import (
 
 // authoredWork holds the release versions and the waiting or running orders that the removed keys wrote.
 type authoredWork struct {
-	versions         []history.KeyDependency
-	waiting, running []wire.OrderRecord
+	releaseVersions              []history.KeyDependency
+	waitingOrders, runningOrders []wire.OrderRecord
 }
 
-// cancelWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
+// cancelAuthoredOrders cancels the waiting orders with work that these keys have written, even if another key has signed the order.
 // It returns the work that it has found, also after an error.
-func (r *removeOptions) cancelWork(ctx context.Context, c *factory.Call, keys []string) (work authoredWork, err error) {
-	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+func (r *removeOptions) cancelAuthoredOrders(ctx context.Context, c *factory.Call, keys []string) (work authoredWork, err error) {
+	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrderOptions.SignKeyFile)
 	if err != nil {
 		return work, err
 	}
@@ -41,13 +41,13 @@ func (r *removeOptions) cancelWork(ctx context.Context, c *factory.Call, keys []
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
 	if r.isBrief() {
-		r.noteWorkBriefly(c.Call, work)
+		r.printBriefWorkSummary(c.Call, work)
 	} else {
 		work.printSummary(c.Call, r.Name)
 	}
 
-	if len(work.versions)+len(work.waiting) > 0 {
-		err = noteOlderAgents(ctx, r.todoCall(c.Call), client)
+	if len(work.releaseVersions)+len(work.waitingOrders) > 0 {
+		err = warnOfOlderAgents(ctx, r.withTodoOutput(c.Call), client)
 	}
 
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
@@ -68,9 +68,9 @@ func (w *authoredWork) findOrders(ctx context.Context, client *batchcmd.Client, 
 			isTheirs := slices.Contains(keys, author) || (author == "" && slices.Contains(persons, o.Submitter))
 			switch {
 			case isTheirs && state == wire.OrderWaiting:
-				w.waiting = append(w.waiting, o)
+				w.waitingOrders = append(w.waitingOrders, o)
 			case isTheirs:
-				w.running = append(w.running, o)
+				w.runningOrders = append(w.runningOrders, o)
 			}
 		}
 	}
@@ -88,9 +88,9 @@ func (w *authoredWork) findVersions(ctx context.Context, client *batchcmd.Client
 	if snapshot == nil {
 		return err
 	}
-	w.versions = snapshot.VersionsDependingOn(keys...)
-	for _, v := range w.versions {
-		w.waiting = append(w.waiting, v.WaitingOrders...)
+	w.releaseVersions = snapshot.VersionsDependingOn(keys...)
+	for _, v := range w.releaseVersions {
+		w.waitingOrders = append(w.waitingOrders, v.WaitingOrders...)
 	}
 	return nil
 }
@@ -98,8 +98,8 @@ func (w *authoredWork) findVersions(ctx context.Context, client *batchcmd.Client
 // cancelWaiting cancels the orders in w.waiting, and moves any that have just started to w.running. It cancels them one
 // by one, because cancelling a whole batch would leave it undecided whether a release version is good.
 func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
-	orders := w.waiting
-	w.waiting = nil
+	orders := w.waitingOrders
+	w.waitingOrders = nil
 	seen := map[[2]string]bool{}
 	for _, o := range orders {
 		if seen[[2]string{o.Machine, o.ID}] {
@@ -109,11 +109,11 @@ func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Clien
 		seen[[2]string{o.Machine, o.ID}] = true
 		switch _, err := client.Results.CancelOrder(ctx, o.Machine, o.ID); {
 		case fault.CodeOf(err) == wire.CodeConflict: // its machine has just taken it
-			w.running = append(w.running, o)
+			w.runningOrders = append(w.runningOrders, o)
 		case err != nil:
 			return err
 		default:
-			w.waiting = append(w.waiting, o)
+			w.waitingOrders = append(w.waitingOrders, o)
 		}
 	}
 
@@ -122,7 +122,7 @@ func (w *authoredWork) cancelWaiting(ctx context.Context, client *batchcmd.Clien
 
 func (w authoredWork) printSummary(c *command.Call, name string) {
 	var cancelled []string
-	for _, o := range w.waiting {
+	for _, o := range w.waitingOrders {
 		cancelled = append(cancelled, phrase.QualifiedOrderID(o))
 	}
 
@@ -130,11 +130,11 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.JoinNamesTruncated(cancelled))
 	}
 
-	for _, o := range w.running {
+	for _, o := range w.runningOrders {
 		c.Notef("an order created by %s is already running; to stop it: fleet order cancel --running %s", name, command.Quote(phrase.QualifiedOrderID(o)))
 	}
 
-	for _, v := range w.versions {
+	for _, v := range w.releaseVersions {
 		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Contribution)
 		if len(v.MachinesRunningCheck) > 0 {
 			c.Notef("  its health check stops on: %s", foldNames(v.MachinesRunningCheck))
@@ -145,7 +145,7 @@ func (w authoredWork) printSummary(c *command.Call, name string) {
 	}
 }
 
-func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Client) error {
+func warnOfOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Client) error {
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
@@ -154,11 +154,11 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Clie
 	return err
 }
 
-// reSignGoodVersions re-signs the removed member's good release versions with the administrator as their author, if she passed
+// offerToAdoptVersions re-signs the removed member's good release versions with the administrator as their author, if she passed
 // --keep-releases or agrees at a prompt.
-func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call, work authoredWork, keys []string) (err error) {
+func (r *removeOptions) offerToAdoptVersions(ctx context.Context, c *factory.Call, work authoredWork, keys []string) (err error) {
 	var good []string
-	for _, v := range work.versions {
+	for _, v := range work.releaseVersions {
 		if v.Good {
 			good = append(good, v.Version.Name+"="+v.Version.Version)
 		}
@@ -172,15 +172,15 @@ func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call,
 		}
 	}
 
-	held := work.versions
+	held := work.releaseVersions
 	if keep {
-		if held, err = r.reSignVersions(ctx, c, keys); err != nil {
+		if held, err = r.adoptGoodVersions(ctx, c, keys); err != nil {
 			return err
 		}
 	}
 
 	var releases []string
-	for _, v := range work.versions {
+	for _, v := range work.releaseVersions {
 		if slices.ContainsFunc(held, func(h history.KeyDependency) bool { return h.Version == v.Version }) {
 			releases = append(releases, v.Version.Name)
 		} else {
@@ -190,7 +190,7 @@ func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call,
 
 	releases = slices.Compact(releases)
 	if r.isBrief() {
-		r.noteHeldBriefly(c.Call, releases)
+		r.printBriefHeldReleases(c.Call, releases)
 		return nil
 	}
 
@@ -198,20 +198,20 @@ func (r *removeOptions) reSignGoodVersions(ctx context.Context, c *factory.Call,
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
 		} else {
-			noteKeepReleaseHint(c.Call, name, r.Name)
+			printKeepReleaseHint(c.Call, name, r.Name)
 		}
 	}
 
 	return nil
 }
 
-func noteKeepReleaseHint(c *command.Call, release, author string) {
+func printKeepReleaseHint(c *command.Call, release, author string) {
 	c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", release, author)
 }
 
-// reSignVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
-func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.KeyDependency, error) {
-	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+// adoptGoodVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
+func (r *removeOptions) adoptGoodVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.KeyDependency, error) {
+	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrderOptions.SignKeyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -223,12 +223,12 @@ func (r *removeOptions) reSignVersions(ctx context.Context, c *factory.Call, key
 	}
 
 	steps, err := snapshot.AdoptGoodVersions(ctx, keys...)
-	releasecmd.NoteSteps(c.Call, steps, releasecmd.NoteOptions{})
+	releasecmd.PrintSyncResults(c.Call, steps, releasecmd.SyncPrintOptions{})
 	if err != nil {
 		return nil, err
 	}
 
 	var rest authoredWork
 	err = rest.findVersions(ctx, client, keys)
-	return rest.versions, err
+	return rest.releaseVersions, err
 }

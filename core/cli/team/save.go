@@ -16,10 +16,10 @@ import (
 )
 
 type saveOptions struct {
-	all     bool
-	discard bool
-	yes     bool
-	signKey string
+	includeLocalState bool
+	discard           bool
+	yes               bool
+	signKey           string
 }
 
 func saveCommand() *command.Command {
@@ -32,7 +32,7 @@ your key was not available. It also saves the encryption keys of machines that j
 admission file from this workstation, and encrypts the team's key for colleagues' new
 workstations.`,
 		Flags: command.JSONFlags(false).With(
-			command.Bool(&opts.all, "all", "also write data that only this workstation has, and files missing from the directory"),
+			command.Bool(&opts.includeLocalState, "all", "also write data that only this workstation has, and files missing from the directory"),
 			command.Bool(&opts.discard, "discard", "keep the changes on this workstation without saving them"),
 			command.Bool(&opts.yes, "yes", "sign removals made by a key that has left the team, without prompting"),
 			keyring.SignKeyFlag(&opts.signKey),
@@ -42,7 +42,7 @@ workstations.`,
 }
 
 func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
-	if opts.all && opts.discard {
+	if opts.includeLocalState && opts.discard {
 		return fault.Usagef("cannot use --all with --discard")
 	}
 
@@ -61,11 +61,11 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	return printTeam(c, p, "")
+	return uploadAndPrintSummary(c, p, "")
 }
 
 func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
-	if opts.all {
+	if opts.includeLocalState {
 		if err := team.RestoreFiles(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 		}
 	}
 
-	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c.Call) }
+	confirm := func() (bool, error) { return opts.confirmReSigningRemovals(ctx, c.Call) }
 	if err := team.RepeatRemovals(ctx, factory.TeamDeps(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
@@ -87,14 +87,14 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 	if err := team.AddComputer(ctx, factory.TeamDeps(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.ShareTeamKeys(ctx, factory.TeamDeps(c, p, ""), opts.all); err != nil || !opts.all {
+	if err := team.ShareTeamKeys(ctx, factory.TeamDeps(c, p, ""), opts.includeLocalState); err != nil || !opts.includeLocalState {
 		return err
 	}
 
 	return team.ResyncDirectory(ctx, factory.TeamDeps(c, p, opts.signKey))
 }
 
-func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {
+func (opts *saveOptions) confirmReSigningRemovals(ctx context.Context, c *command.Call) (bool, error) {
 	switch {
 	case opts.yes:
 		return true, nil
@@ -118,7 +118,7 @@ func fetchAdmittedKeys(ctx context.Context, c *factory.Call, p *localstate.Plane
 		return
 	}
 
-	opener := batch.NewFinder(p, client, batchcmd.Printer(c.Call))
+	opener := batch.NewFinder(p, client, batchcmd.NewStderrPrinter(c.Call))
 	for _, id := range ids {
 		if err := opener.LearnAdmittedKey(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)

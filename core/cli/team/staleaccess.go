@@ -55,7 +55,7 @@ func printStaleAccess(out *command.Text, staleAccess team.StaleAccess) {
 		}
 	}
 
-	printRestricted(out, staleAccess.RestrictedKeys)
+	printUnenforcedLimits(out, staleAccess.RestrictedKeys)
 	for _, key := range staleAccess.Unexplained {
 		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
@@ -82,7 +82,7 @@ func printStaleAccess(out *command.Text, staleAccess team.StaleAccess) {
 	}
 }
 
-func printRestricted(out *command.Text, keys []team.RestrictedKey) {
+func printUnenforcedLimits(out *command.Text, keys []team.RestrictedKey) {
 	for _, key := range keys {
 		out.Printf("%s's restricted key %s still has full access to: %s\n", key.Person, key.Fingerprint, strings.Join(key.Machines, ", "))
 	}

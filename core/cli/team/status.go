@@ -38,26 +38,26 @@ const schemaTeam = "fleet.team/v1"
 
 // teamDoc is the JSON document with the schema fleet.team/v1.
 type teamDoc struct {
-	Schema string `json:"schema"`
-	Dir    string `json:"dir"`
-	Plane  string `json:"plane"`
-	List   int64  `json:"list"`
-	// Admin is the value of --team-admin for a new workstation.
-	Admin string `json:"admin"`
-	// Pin is the value for --team-pin, and Fork lists the other branches if the member list has forked. A team without
+	Schema     string `json:"schema"`
+	Dir        string `json:"dir"`
+	PlaneURL   string `json:"plane"`
+	ListNumber int64  `json:"list"`
+	// AdminFingerprint is the value of --team-admin for a new workstation.
+	AdminFingerprint string `json:"admin"`
+	// ListPin is the value for --team-pin, and ForkBranches lists the other branches if the member list has forked. A team without
 	// a chain has neither.
-	Pin      teamlist.Digest  `json:"pin,omitempty"`
-	Fork     []teamdir.Branch `json:"fork,omitempty"`
-	People   []teamdir.Person `json:"people"`
-	Machines int              `json:"machines"`
-	Ignored  []string         `json:"ignored,omitempty"`
-	Unsaved  int              `json:"unsaved"`
-	// InDepot is true if the depot distributes the directory. Unstored then counts the files that this workstation has
+	ListPin        teamlist.Digest  `json:"pin,omitempty"`
+	ForkBranches   []teamdir.Branch `json:"fork,omitempty"`
+	People         []teamdir.Person `json:"people"`
+	Machines       int              `json:"machines"`
+	IgnoredFiles   []string         `json:"ignored,omitempty"`
+	UnsavedChanges int              `json:"unsaved"`
+	// DirectoryInDepot is true if the depot distributes the directory. Unstored then counts the files that this workstation has
 	// not uploaded yet.
-	InDepot     bool     `json:"in_depot,omitempty"`
-	Unstored    int      `json:"unstored,omitempty"`
-	Unconfirmed []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
-	OwnNames    []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
+	DirectoryInDepot    bool     `json:"in_depot,omitempty"`
+	UnstoredFiles       int      `json:"unstored,omitempty"`
+	UnconfirmedLinks    []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
+	UnconfirmedOwnNames []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
 	// Access is set only by fleet team status.
 	Access []team.Access `json:"access,omitempty"`
 	team.StaleAccess
@@ -65,12 +65,12 @@ type teamDoc struct {
 
 func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	v := p.Team()
-	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
+	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, PlaneURL: p.URL(), ListNumber: v.List.Number, AdminFingerprint: v.ListSigner, People: v.People, IgnoredFiles: v.Problems}
 	if v.Mode().HasChain() {
-		doc.Pin = v.Chain.Pin
-		doc.Fork = v.Chain.Sides
-		doc.InDepot = v.Mode().InDepot()
-		doc.Unstored = team.CountPendingUploads(c.Factory.Dirs, v)
+		doc.ListPin = v.Chain.Pin
+		doc.ForkBranches = v.Chain.Sides
+		doc.DirectoryInDepot = v.Mode().InDepot()
+		doc.UnstoredFiles = team.CountPendingUploads(c.Factory.Dirs, v)
 	}
 
 	machines, err := c.Factory.Dirs.TeamMachines(v)
@@ -80,7 +80,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 
 	for _, m := range machines {
 		if m.Labels[naming.UnconfirmedLabel] == naming.UnconfirmedNameValue {
-			doc.OwnNames = append(doc.OwnNames, m.DisplayName())
+			doc.UnconfirmedOwnNames = append(doc.UnconfirmedOwnNames, m.DisplayName())
 		}
 	}
 
@@ -90,17 +90,17 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 		return doc, err
 	}
 
-	doc.Unsaved = len(unsaved)
+	doc.UnsavedChanges = len(unsaved)
 	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	for _, m := range waiting {
-		doc.Unconfirmed = append(doc.Unconfirmed, m.DisplayName())
+		doc.UnconfirmedLinks = append(doc.UnconfirmedLinks, m.DisplayName())
 	}
 
 	return doc, err
 }
 
-// printTeam prints the result of a command that has changed the team. "next" says what the user does next, or is "".
-func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
+// uploadAndPrintSummary prints the result of a command that has changed the team. "next" says what the user does next, or is "".
+func uploadAndPrintSummary(c *factory.Call, p *localstate.Plane, next string) error {
 	if err := tryUploadChanges(c.Context(), c, p); err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 	doc, err := describeTeam(c, p)
 	return c.PrintResult(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
-		doc.noteUnconfirmed(c.Call)
+		doc.printUnconfirmedLinks(c.Call)
 		for line := range strings.Lines(next) {
 			c.Notef("%s", strings.TrimSuffix(line, "\n"))
 		}
@@ -117,13 +117,13 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 }
 
 func (doc teamDoc) summary() string {
-	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List,
+	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.ListNumber,
 		phrase.CountWithNoun(len(doc.People), "member", "members"), phrase.CountWithNoun(doc.Machines, "machine", "machines"))
 }
 
-func (doc teamDoc) noteUnconfirmed(c *command.Call) {
-	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNamesTruncated(doc.Unconfirmed))
+func (doc teamDoc) printUnconfirmedLinks(c *command.Call) {
+	if len(doc.UnconfirmedLinks) > 0 {
+		c.Notef("the links for %s run a program; to review and confirm it, run: fleet team allow", phrase.JoinNamesTruncated(doc.UnconfirmedLinks))
 	}
 }
 
@@ -151,7 +151,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
-	case doc.IsUnresolved() || doc.Unstored > 0:
+	case doc.IsUnresolved() || doc.UnstoredFiles > 0:
 		return &command.SilentExit{Status: fault.NotYet}
 	}
 
@@ -160,8 +160,8 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 
 func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	v := p.Team()
-	if doc.InDepot {
-		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.Pin)
+	if doc.DirectoryInDepot {
+		c.Stdout.Printf("%s\nThe directory is stored in the depot. The team's pin is %s\n\n", doc.summary(), doc.ListPin)
 	} else {
 		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.ConfirmationFlag())
 	}
@@ -170,42 +170,42 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 		return err
 	}
 
-	for _, problem := range doc.Ignored {
+	for _, problem := range doc.IgnoredFiles {
 		c.Stdout.Printf("ignored: %s\n", problem)
-		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.Fork) == 0 { // printChainStatus explains a fork
+		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.ForkBranches) == 0 { // printChainAdvice explains a fork
 			c.Stdout.Printf("  %s\n", hint)
 		}
 	}
 
 	switch {
 	case v.Mode().HasChain():
-		printChainStatus(c, v, p.Login().HasLimitedKey())
+		printChainAdvice(c, v, p.Login().HasLimitedKey())
 	case v.Behind && localstate.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's member list won a merge, run fleet team forget, and join again.\n")
-	case !v.Behind && len(doc.Ignored) > 0:
+	case !v.Behind && len(doc.IgnoredFiles) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this workstation has accepted, run: fleet team save --all\n")
 	}
 
 	if !v.Mode().HasChain() {
 		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
 	}
-	if doc.Unstored > 0 {
-		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.CountWithNoun(doc.Unstored, "file is waiting", "files are waiting"))
+	if doc.UnstoredFiles > 0 {
+		c.Stdout.Printf("%s to be uploaded to the depot; every command retries\n", phrase.CountWithNoun(doc.UnstoredFiles, "file is waiting", "files are waiting"))
 	}
-	if doc.Unsaved > 0 {
-		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.CountWithNoun(doc.Unsaved, "change is", "changes are"))
+	if doc.UnsavedChanges > 0 {
+		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.CountWithNoun(doc.UnsavedChanges, "change is", "changes are"))
 	}
 
-	doc.noteUnconfirmed(c.Call)
-	if len(doc.OwnNames) > 0 {
-		c.Stdout.Printf("%s\n", team.ConfirmNamesAdvice(doc.OwnNames))
+	doc.printUnconfirmedLinks(c.Call)
+	if len(doc.UnconfirmedOwnNames) > 0 {
+		c.Stdout.Printf("%s\n", team.ConfirmNamesAdvice(doc.UnconfirmedOwnNames))
 	}
 
 	if advice := team.SoleAdminAdvice(v, p.Login().KeyFingerprint()); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 	}
 
-	printDisputes(c.Call, doc.StaleAccess)
+	printPlaneMismatches(c.Call, doc.StaleAccess)
 	printStaleAccess(c.Stdout, doc.StaleAccess)
 	return nil
 }

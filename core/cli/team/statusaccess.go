@@ -50,7 +50,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		if !a.Listed {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		g.Add(termtable.PlainCells(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
+		g.Add(termtable.PlainCells(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeRoleCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
 
 	if err := g.Write(termtable.ScreenOf(c)); err != nil {
@@ -67,7 +67,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 	return nil
 }
 
-func planeCell(a team.Access) string {
+func planeRoleCell(a team.Access) string {
 	if a.Person == "" || a.Person == a.Name {
 		return cmp.Or(a.PlaneRole, "-")
 	}

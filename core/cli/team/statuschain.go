@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// printChainStatus says what is left to do in the directory of a team with a chain.
-func printChainStatus(c *factory.Call, v *teamdir.View, isLimited bool) {
+// printChainAdvice says what is left to do in the directory of a team with a chain.
+func printChainAdvice(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
 		c.Stdout.Printf("fork: %s signed member list %d, which this workstation has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}
@@ -58,8 +58,8 @@ func printChainStatus(c *factory.Call, v *teamdir.View, isLimited bool) {
 	}
 }
 
-// printDisputes reports the machines and labels that differ between the plane and the team's entries.
-func printDisputes(c *command.Call, found team.StaleAccess) {
+// printPlaneMismatches reports the machines and labels that differ between the plane and the team's entries.
+func printPlaneMismatches(c *command.Call, found team.StaleAccess) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
 		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.GitPullHint)
 	}

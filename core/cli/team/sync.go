@@ -50,13 +50,13 @@ If the plane does not respond, fleet still updates the machines that it can reac
 then fails.`,
 		MaxArgs: -1,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
-			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
+			command.Bool(&opts.RemoveOtherSigners, "exact", "also remove the signers that are not in the team"),
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
 			command.Strings(&keep, "keep", "as an administrator, stop reporting the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
-			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
-		}, syncSpec.Flags()),
+			keyring.SignKeyFlag(&opts.OrderOptions.SignKeyFile),
+		}, syncSelectionSpec.Flags()),
 		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runSync(ctx, e, c, opts, keep)
 		})),
@@ -64,7 +64,7 @@ then fails.`,
 }
 
 func authorizedKeysFlag(opts *syncOptions) command.Flag {
-	return command.Bool(&opts.AuthorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
+	return command.Bool(&opts.SyncAuthorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
 		TrackSet(&opts.AuthorizedKeysSet)
 }
 
@@ -76,7 +76,7 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
 
-	machines, err := syncSpec.ParseSelection(c.Call)
+	machines, err := syncSelectionSpec.ParseSelection(c.Call)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 	}
 
 	if len(keep) > 0 && !machines.DryRun {
-		if err := team.KeepOutsideKeys(ctx, factory.TeamDeps(c, p, opts.OrOrder.SignKey), keep); err != nil {
+		if err := team.KeepOutsideKeys(ctx, factory.TeamDeps(c, p, opts.OrderOptions.SignKeyFile), keep); err != nil {
 			return err
 		}
 	}

@@ -17,16 +17,16 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxStepBytes limits the total size, in bytes, of the orders that deliver old member lists to machines that are far
+// maxTotalStepBytes limits the total size, in bytes, of the orders that deliver old member lists to machines that are far
 // behind. It is half of the plane's quota for one user, which leaves room for the sync's own orders.
-const maxStepBytes = 256 << 20
+const maxTotalStepBytes = 256 << 20
 
 func supportsListSteps(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeatureTeamSteps)
 }
 
-func (s *syncRun) reportedList(machine string) teamlist.Digest {
-	if report := s.reports[machine].Team; report != nil {
+func (s *syncRun) reportedListDigest(machine string) teamlist.Digest {
+	if report := s.signerReports[machine].Team; report != nil {
 		return teamlist.Digest(report.ListDigest)
 	}
 	return ""
@@ -42,28 +42,28 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 	}
 
 	plan := s.planOrders(jobs)
-	for _, round := range plan.rounds {
+	for _, round := range plan.stepRounds {
 		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // not a sync ID, so that a step does not count as resolving a failed sync
 			s.call.Notef("fleet: cannot queue the earlier member lists for a machine that is far behind: %s", fault.Of(err).Msg)
 		}
 	}
 
-	if len(plan.postponed) > 0 {
+	if len(plan.postponedMachines) > 0 {
 		s.call.Notef("fleet: too many machines are far behind; once the others have the member list, run fleet team sync again for: %s",
-			phrase.JoinNamesTruncated(plan.postponed))
+			phrase.JoinNamesTruncated(plan.postponedMachines))
 	}
 
-	return plan.jobs
+	return plan.finalJobs
 }
 
-// splitTakeOvers gives the machines of takeOverOnly their own jobs.
+// splitTakeOvers gives the machines of takeOverNamesByID their own jobs.
 func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 	for _, job := range jobs {
 		taken := job
 		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m lookup.Machine) bool { return !s.takesOver(m) })
 		if len(taken.Machines) > 0 {
 			first := taken.Machines[0] // the machines of a job get the same text
-			taken.Work.Argv = s.orderWith(s.forMachine(first).OrderText(supportsListSteps(s.agents[first.ID]))).Argv
+			taken.Work.Argv = s.orderWithList(s.copyForMachine(first).OrderText(supportsListSteps(s.agents[first.ID]))).Argv
 			split = append(split, taken)
 		}
 		job.Machines = slices.DeleteFunc(slices.Clone(job.Machines), s.takesOver)
@@ -75,19 +75,19 @@ func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 	return split
 }
 
-// orderPlan is the orders of a sync.
-type orderPlan struct {
-	rounds    [][]batch.Job // each has one step for each machine
-	jobs      []batch.Job   // they follow the steps
-	postponed []string      // the machines whose steps would pass maxStepBytes
-	stepBytes int
+// syncOrderPlan is the orders of a sync.
+type syncOrderPlan struct {
+	stepRounds        [][]batch.Job // each has one step for each machine
+	finalJobs         []batch.Job   // they follow the steps
+	postponedMachines []string      // the machines whose steps would pass maxTotalStepBytes
+	totalStepBytes    int
 }
 
-func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
+func (s *syncRun) planOrders(jobs []batch.Job) (plan syncOrderPlan) {
 	for _, job := range jobs {
 		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
-			known := s.reportedList(m.ID)
+			known := s.reportedListDigest(m.ID)
 			if !s.InForce.HasList(known) || !supportsListSteps(s.agents[m.ID]) {
 				known = ""
 			}
@@ -98,30 +98,30 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 			job := job
 			job.Machines = byList[known]
 			if known != "" {
-				s.planFrom(known, &job, &plan)
+				s.planStepsFrom(known, &job, &plan)
 			}
-			plan.jobs = append(plan.jobs, job)
+			plan.finalJobs = append(plan.finalJobs, job)
 		}
 	}
 
 	return plan
 }
 
-// planFrom adapts a job for machines that have the member list "known". If the missing lists do not fit in the order,
+// planStepsFrom adapts a job for machines that have the member list "known". If the missing lists do not fit in the order,
 // it adds extra orders for them to the plan.
-func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPlan) {
+func (s *syncRun) planStepsFrom(known teamlist.Digest, job *batch.Job, plan *syncOrderPlan) {
 	text, needsSteps := s.OrderTextFrom(known)
-	job.Work.Argv = s.orderWith(text).Argv
+	job.Work.Argv = s.orderWithList(text).Argv
 	if !needsSteps {
 		return
 	}
 
 	job.MemberLists = new(s.InForce.UpdateSince(s.InForce.Head.Digest))
 	lacking := s.InForce.UpdateSince(known)
-	count := min(len(job.Machines), (maxStepBytes-plan.stepBytes)/lacking.Size())
-	plan.stepBytes += count * lacking.Size()
+	count := min(len(job.Machines), (maxTotalStepBytes-plan.totalStepBytes)/lacking.Size())
+	plan.totalStepBytes += count * lacking.Size()
 	for _, m := range job.Machines[count:] {
-		plan.postponed = append(plan.postponed, m.DisplayName())
+		plan.postponedMachines = append(plan.postponedMachines, m.DisplayName())
 	}
 
 	if count == 0 {
@@ -129,17 +129,17 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 	}
 
 	for i, step := range s.InForce.Steps(known, team.OrderStepBytes) {
-		if i == len(plan.rounds) {
-			plan.rounds = append(plan.rounds, nil)
+		if i == len(plan.stepRounds) {
+			plan.stepRounds = append(plan.stepRounds, nil)
 		}
-		plan.rounds[i] = append(plan.rounds[i], stepJob(i, step, job.Machines[:count]))
+		plan.stepRounds[i] = append(plan.stepRounds[i], listStepJob(i, step, job.Machines[:count]))
 	}
 }
 
-// stepJob returns no-op orders that only carry one piece of the chain of member lists. They are repairs, like the
+// listStepJob returns no-op orders that only carry one piece of the chain of member lists. They are repairs, like the
 // sync's own order, so that it does not overtake them. They replace the same steps from an earlier sync, which would
 // otherwise pile up for a sleeping machine.
-func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
+func listStepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
 	work := agentmaint.ShellOrder(":").Work
 	work.InTurn = false
 	work.Repair = true

@@ -61,14 +61,14 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 }
 
 // planFor plans a sync for machines that all report the same member list and features.
-func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) orderPlan {
-	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, reports: map[string]wire.MachineSigners{}}
+func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) syncOrderPlan {
+	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, signerReports: map[string]wire.MachineSigners{}}
 	s.ListDelivery = team.ListDelivery{InForce: latest, List: latest.FlatList(latest.InitialUpdate())}
 	var job batch.Job
 	for range count {
 		id := wire.NewMachineID()
 		s.agents[id] = wire.MachineAgent{Answers: features}
-		s.reports[id] = wire.MachineSigners{Team: &wire.TeamReport{ListDigest: string(reported)}}
+		s.signerReports[id] = wire.MachineSigners{Team: &wire.TeamReport{ListDigest: string(reported)}}
 		job.Machines = append(job.Machines, lookup.Machine{ID: id})
 	}
 	return s.planOrders([]batch.Job{job})
@@ -80,14 +80,14 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 
 	t.Run("steps lead to the latest list", func(t *testing.T) {
 		plan := planFor(latest, 1, oldest.Head.Digest, wire.FeatureTeamSteps)
-		if len(plan.rounds) < 2 || len(plan.jobs) != 1 {
-			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.rounds), len(plan.jobs))
+		if len(plan.stepRounds) < 2 || len(plan.finalJobs) != 1 {
+			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.stepRounds), len(plan.finalJobs))
 		}
 
 		var staged *teamlist.StagedLists
 		var err error
 		replaced := map[string]bool{}
-		for i, round := range plan.rounds {
+		for i, round := range plan.stepRounds {
 			step := round[0]
 			if !step.Work.Repair || replaced[step.Work.Replaces] || step.MemberLists.Size() > wire.MaxSealedOrder {
 				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.MemberLists.Size())
@@ -98,29 +98,29 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 			}
 		}
 
-		reached, err := oldest.Apply(*plan.jobs[0].MemberLists, staged)
+		reached, err := oldest.Apply(*plan.finalJobs[0].MemberLists, staged)
 		if err != nil || reached.Head.Digest != latest.Head.Digest {
 			t.Errorf("the machine did not reach the latest list: %v", err)
 		}
 	})
 
 	t.Run("other machines get no steps", func(t *testing.T) {
-		for name, plan := range map[string]orderPlan{
+		for name, plan := range map[string]syncOrderPlan{
 			"one list behind": planFor(latest, 1, states[len(states)-2].Head.Digest, wire.FeatureTeamSteps),
 			"unknown list":    planFor(latest, 1, teamlist.File("other").Digest(), wire.FeatureTeamSteps),
 			"old agent":       planFor(latest, 1, oldest.Head.Digest),
 		} {
-			if len(plan.rounds) != 0 || len(plan.jobs) != 1 {
-				t.Errorf("%s: got %d rounds and %d jobs, want only one job", name, len(plan.rounds), len(plan.jobs))
+			if len(plan.stepRounds) != 0 || len(plan.finalJobs) != 1 {
+				t.Errorf("%s: got %d rounds and %d jobs, want only one job", name, len(plan.stepRounds), len(plan.finalJobs))
 			}
 		}
 	})
 
 	t.Run("machines over the quota are postponed", func(t *testing.T) {
-		fitting := maxStepBytes / latest.UpdateSince(oldest.Head.Digest).Size()
+		fitting := maxTotalStepBytes / latest.UpdateSince(oldest.Head.Digest).Size()
 		plan := planFor(latest, fitting+1, oldest.Head.Digest, wire.FeatureTeamSteps)
-		if got := len(plan.rounds[0][0].Machines); got != fitting || len(plan.postponed) != 1 {
-			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponed), fitting)
+		if got := len(plan.stepRounds[0][0].Machines); got != fitting || len(plan.postponedMachines) != 1 {
+			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponedMachines), fitting)
 		}
 	})
 }

@@ -35,15 +35,15 @@ import (
 
 // syncOptions holds the choices of fleet team sync.
 type syncOptions struct {
-	Exact             bool
-	TakeOver          bool
-	AuthorizedKeys    bool
-	AuthorizedKeysSet bool
-	Yes               bool
-	OrOrder           agentmaint.Options
+	RemoveOtherSigners bool
+	TakeOver           bool
+	SyncAuthorizedKeys bool
+	AuthorizedKeysSet  bool
+	Yes                bool
+	OrderOptions       agentmaint.Options
 
-	// takeOverOnly holds the names, by ID, of the machines to treat as if --take-over were given.
-	takeOverOnly map[string]string
+	// takeOverNamesByID holds the names, by ID, of the machines to treat as if --take-over were given.
+	takeOverNamesByID map[string]string
 	// isConfirmed skips the preview and the prompt, because the user has already confirmed the change. The preview could
 	// also mislead here, since the machines' last reports may predate the previous change.
 	isConfirmed bool
@@ -67,13 +67,13 @@ func (opts *syncOptions) recordDelivered(m lookup.Machine) {
 	opts.deliveredTo.Store(phrase.MachineNameOrID(m.Name, m.ID), true)
 }
 
-// syncSpec says how fleet team sync selects machines.
-var syncSpec = fanout.CommandSpec{DryRunVerb: "give it the team's list", AllByDefault: true}
+// syncSelectionSpec says how fleet team sync selects machines.
+var syncSelectionSpec = fanout.CommandSpec{DryRunVerb: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
 	opts.isConfirmed = true
-	return opts.Run(ctx, e, p, syncSpec.NewListSelection())
+	return opts.Run(ctx, e, p, syncSelectionSpec.NewListSelection())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
@@ -92,9 +92,9 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 		return err
 	}
 
-	opts.OrOrder.FallsBackToOrder = true
-	opts.OrOrder.BatchID = wire.NewTeamSyncID()
-	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
+	opts.OrderOptions.FallsBackToOrder = true
+	opts.OrderOptions.BatchID = wire.NewTeamSyncID()
+	err = opts.OrderOptions.RunChange(ctx, e.Call, machines, s)
 
 	canContinue := !s.isConfirmed && !machines.DryRun && ctx.Err() == nil
 	if f := fault.Of(err); f != nil && f.ExitStatus == fault.Unreachable && canContinue {
@@ -103,7 +103,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 			WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
 
-	s.noteUnstored()
+	s.warnOfPendingUpload()
 	if s.depotErr != nil && ctx.Err() == nil {
 		return localstate.WrapDepotError(fmt.Errorf("the depot does not have the member list: %w", s.depotErr))
 	}
@@ -118,8 +118,8 @@ func (s *syncRun) withholdsAddition() bool {
 	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
 }
 
-// noteUnstored explains what it means for machines and colleagues that a change has not reached the depot yet.
-func (s *syncRun) noteUnstored() {
+// warnOfPendingUpload explains what it means for machines and colleagues that a change has not reached the depot yet.
+func (s *syncRun) warnOfPendingUpload() {
 	if !s.isConfirmed || !s.plane.Team().Mode().InDepot() {
 		return
 	}
@@ -146,9 +146,9 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	list := p.MemberLists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
 	s := &syncRun{ListDelivery: team.ListDelivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
-		hadAuthorizedKeys: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumber: agentmaint.ChangeNumberFlag()}
+		oldAuthorizedKeysSetting: list.SyncAuthorizedKeys, namesByFingerprint: p.Team().NamesByFingerprint(), changeNumberFlag: agentmaint.NewChangeNumberFlag()}
 	if opts.AuthorizedKeysSet {
-		s.List.SyncAuthorizedKeys = opts.AuthorizedKeys
+		s.List.SyncAuthorizedKeys = opts.SyncAuthorizedKeys
 	}
 
 	return s, nil
@@ -173,28 +173,28 @@ func (s *syncRun) syncWithoutPlane(ctx context.Context) {
 
 	if err := s.BeforeMachines(ctx); err == nil && len(machines) > 0 {
 		c := *s.call.Call
-		if s.opts.OrOrder.OnlyFailures {
+		if s.opts.OrderOptions.PrintOnlyFailures {
 			c.Stdout = command.NewText(io.Discard)
 		}
 		selection.RunEach(ctx, factory.CallOf(&c), machines, agentmaint.RequireLink(s.OverSSH), nil)
 	}
 }
 
-// sendToDepot sends the member list to the team's built-in depot, which uses it to decide whose SSH keys to accept. It
+// sendListToDepot sends the member list to the team's built-in depot, which uses it to decide whose SSH keys to accept. It
 // does nothing for an S3 bucket.
-func (s *syncRun) sendToDepot(ctx context.Context) error {
+func (s *syncRun) sendListToDepot(ctx context.Context) error {
 	client := team.OpenBuiltInDepot(s.call.Factory.DepotClient, s.plane.Team())
 	if client == nil {
 		return nil
 	}
 
-	key := factory.TeamDeps(s.call, s.plane, s.opts.OrOrder.SignKey).Key
+	key := factory.TeamDeps(s.call, s.plane, s.opts.OrderOptions.SignKeyFile).Key
 	defer key.Close()
 	defer client.Close()
 
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
 	if s.plane.Team().Mode().InDepot() && !s.opts.TakeOver {
-		if needed, err := s.needsBareList(ctx, client); !needed {
+		if needed, err := s.needsListWithoutFiles(ctx, client); !needed {
 			return err
 		}
 	}
@@ -219,10 +219,10 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	return nil
 }
 
-// needsBareList reports whether to send the depot the member list on its own, without the files that accompany it.
+// needsListWithoutFiles reports whether to send the depot the member list on its own, without the files that accompany it.
 // Colleagues cannot read the directory until those files follow. So this is a last resort, to revoke a key at a depot
 // that refuses the files.
-func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (bool, error) {
+func (s *syncRun) needsListWithoutFiles(ctx context.Context, client *depot.BuiltIn) (bool, error) {
 	state, err := client.TeamState(ctx, s.List.Team)
 	switch {
 	case state.List == string(s.InForce.Head.Digest):
@@ -249,31 +249,31 @@ type syncRun struct {
 	selection *fanout.Selection
 	installer *install.Env
 	team.ListDelivery
-	agents             map[string]wire.MachineAgent // by ID
-	hadAuthorizedKeys  bool                         // the team's setting, before --authorized-keys
-	namesByFingerprint map[string]string            // of users, by fingerprint
-	changeNumber       string
-	reports            map[string]wire.MachineSigners
-	isConfirmed        bool // the user has confirmed the change
-	depotErr           error
+	agents                   map[string]wire.MachineAgent // by ID
+	oldAuthorizedKeysSetting bool                         // the team's setting, before --authorized-keys
+	namesByFingerprint       map[string]string            // of users
+	changeNumberFlag         string
+	signerReports            map[string]wire.MachineSigners
+	isConfirmed              bool // the user has confirmed the change
+	depotErr                 error
 }
 
 func (s *syncRun) Preview(m lookup.Machine) (string, []wire.FieldChange) {
-	difference := s.describeDifference(m.ID)
+	difference := s.describeSignerChanges(m.ID)
 	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
 }
 
 func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent) error {
 	s.agents = agents
-	s.reports, _ = agentmaint.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
+	s.signerReports, _ = agentmaint.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
 	return nil
 }
 
 // BeforeMachines gives the depot the list. The depot comes first, because it takes the output of the orders.
 func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.isConfirmed = true
-	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.SelectsAll() && s.List.SyncAuthorizedKeys != s.hadAuthorizedKeys {
+	s.depotErr = s.sendListToDepot(ctx)
+	if s.selection.SelectsAll() && s.List.SyncAuthorizedKeys != s.oldAuthorizedKeysSetting {
 		return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeLogins, On: s.List.SyncAuthorizedKeys})
 	}
 	return nil
@@ -288,7 +288,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 
 	byDifference := map[string][]string{}
 	for _, m := range machines {
-		difference := s.describeDifference(m.ID)
+		difference := s.describeSignerChanges(m.ID)
 		byDifference[difference] = append(byDifference[difference], m.DisplayName())
 	}
 
@@ -311,23 +311,23 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 
 func (s *syncRun) agentdArgs() []string {
 	args := []string{"signers", "sync"}
-	if s.opts.Exact {
+	if s.opts.RemoveOtherSigners {
 		args = append(args, "--exact")
 	}
 	return args
 }
 
-func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverOnly[m.ID] != "" }
+func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverNamesByID[m.ID] != "" }
 
-// forMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
-func (s *syncRun) forMachine(m lookup.Machine) *syncRun {
+// copyForMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
+func (s *syncRun) copyForMachine(m lookup.Machine) *syncRun {
 	one := *s
 	one.List.TakeOver = s.List.TakeOver || s.takesOver(m)
 	return &one
 }
 
 func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Outcome, error) {
-	outcome, err := s.forMachine(o.Machine).syncOverLink(ctx, *o.Link)
+	outcome, err := s.copyForMachine(o.Machine).syncOverLink(ctx, *o.Link)
 	if err == nil {
 		s.opts.recordDelivered(o.Machine)
 	}
@@ -335,9 +335,9 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.MachineCall) (fanout.Ou
 }
 
 func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
-	known, err := s.listOnMachine(ctx, link)
+	known, err := s.queryListDigest(ctx, link)
 	if fault.CodeOf(err) == tooold.CodeAgent {
-		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
+		if _, err := s.syncOlderAgentOverSSH(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
 			return fanout.Outcome{}, err
 		}
 		return fanout.Outcome{}, agentmaint.AgentTooOld(link,
@@ -354,21 +354,21 @@ func (s *syncRun) syncOverLink(ctx context.Context, link localstate.Link) (fanou
 		}
 	}
 	if fault.CodeOf(err) == tooold.CodeAgent {
-		return s.overSSHWithOlderAgent(ctx, link)
+		return s.syncOlderAgentOverSSH(ctx, link)
 	}
 
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return fanout.Outcome{Description: cmp.Or(changes, "unchanged")}, err
 }
 
-// listOnMachine asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot
+// queryListDigest asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot
 // answer, so it falls back to the machine's last report, provided that the missing lists fit in one message.
-func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (teamlist.Digest, error) {
+func (s *syncRun) queryListDigest(ctx context.Context, link localstate.Link) (teamlist.Digest, error) {
 	if !s.ExceedsOneMessage() {
 		return "", nil
 	}
 	out, err := s.installer.RunAgentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedList(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
+	if reported := s.reportedListDigest(link.MachineID); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.HasList(reported) {
 		if texts := s.UpdateMessages(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}
@@ -402,26 +402,26 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 	return nil
 }
 
-// overSSHWithOlderAgent updates an agent that predates teams, by adding and removing signers one by one. It returns an
+// syncOlderAgentOverSSH updates an agent that predates teams, by adding and removing signers one by one. It returns an
 // error if that cannot express the whole member list.
-func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
+func (s *syncRun) syncOlderAgentOverSSH(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	add := func(keys []byte) error {
 		_, err := s.installer.RunAgentd(ctx, link, keys, "signers", "add")
 		return err
 	}
 
 	remove := func(fingerprints []string) error {
-		if err := s.installer.RemoveSigners(ctx, link, s.changeNumber, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
+		if err := s.installer.RemoveSigners(ctx, link, s.changeNumberFlag, fingerprints); agentmaint.CountMissingSigners(err) == 0 {
 			return err
 		}
 		return nil
 	}
 
-	whole, err := compat.SyncWithoutTeams(s.List, add, remove)
+	whole, err := compat.SyncPreTeamAgent(s.List, add, remove)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if s.opts.Exact || !whole {
+	if s.opts.RemoveOtherSigners || !whole {
 		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; the other changes were applied")
 	}
 
@@ -433,30 +433,30 @@ const maxArgBytes = 64 << 10 // Linux limits one argument to 128 KiB
 // AsOrder returns the order that delivers the member list. If the agent supports it, the order is a repair, so that it
 // does not wait behind orders signed with a removed key.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
-	order := s.orderWith(s.OrderText(supportsListSteps(agent)))
-	order.Repair = agentmaint.IsNewAgent(agent)
+	order := s.orderWithList(s.OrderText(supportsListSteps(agent)))
+	order.Repair = agentmaint.SupportsMaintenanceOrders(agent)
 	return order, nil
 }
 
-func (s *syncRun) orderWith(text []byte) agentmaint.Order {
+func (s *syncRun) orderWithList(text []byte) agentmaint.Order {
 	var pieces []string
 	for piece := range slices.Chunk(text, maxArgBytes) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumber}, s.List.RemovedKeys)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.agentdArgs(), " "), s.changeNumberFlag}, s.List.RemovedKeys)
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
-	order.Kind = wire.KindSigners
+	order.BatchKind = wire.KindSigners
 	order.InTurn = false
 	order.Lifetime = wire.MaxOrderLifetime
 	return order
 }
 
-func (s *syncRun) describeDifference(id string) string {
-	list, report := s.List, s.reports[id]
+func (s *syncRun) describeSignerChanges(id string) string {
+	list, report := s.List, s.signerReports[id]
 	audienceKey, _ := s.plane.MachineKeys().AudienceKey(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
 		return audienceKey.Value != "" && !key.IsValidOn(audienceKey.Value) && !isReported
 	})
-	return team.DescribeSignerChanges(list, s.opts.Exact, report, s.namesByFingerprint)
+	return team.DescribeSignerChanges(list, s.opts.RemoveOtherSigners, report, s.namesByFingerprint)
 }

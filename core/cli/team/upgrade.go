@@ -28,7 +28,7 @@ fleet then runs fleet team sync on all machines and exits with its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not prompt for confirmation"),
 			gitFlag(&git),
-			keyring.SignKeyFlag(&opts.OrOrder.SignKey),
+			keyring.SignKeyFlag(&opts.OrderOptions.SignKeyFile),
 		),
 		Run: factory.AdaptRun(installenv.WithEnv(b, func(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 			return runUpgrade(ctx, e, c, opts, git)
@@ -45,7 +45,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	agree := func() error {
 		return c.ConfirmIfInteractive(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
 	}
-	session := factory.TeamDeps(c, p, opts.OrOrder.SignKey)
+	session := factory.TeamDeps(c, p, opts.OrderOptions.SignKeyFile)
 	session.PrefersGit = git
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err

@@ -42,7 +42,7 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 
 	accepted, err := team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, pin)
 	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
-		if err := askAboutAdmin(ctx, c.Call, origin); err != nil {
+		if err := askToConfirmPin(ctx, c.Call, origin); err != nil {
 			return nil, err
 		}
 		accepted, err = team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
@@ -54,7 +54,7 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 	return &accepted.View, nil
 }
 
-func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.ClaimedTeam) error {
+func askToConfirmPin(ctx context.Context, c *command.Call, origin teamdir.ClaimedTeam) error {
 	question := "Have you confirmed this pin through another source (yes/no)? "
 	if origin.Pin != "" {
 		c.Notef("According to the directory, %s signed the latest member list, whose pin is %s.", origin.Admin, origin.Pin)

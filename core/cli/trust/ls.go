@@ -15,13 +15,13 @@ func listCommand(b installenv.Build) *command.Command {
 		Name:    "ls",
 		Summary: "list the pinned host keys",
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
-		Flags: command.ListFlags().With(new(installenv.Destination).Flags().Hidden()...),
+		Flags: command.ListFlags().With(new(installenv.DestinationOptions).Flags().Hidden()...),
 		Run:   factory.AdaptRun(installenv.WithEnv(b, runList)),
 	}
 }
 
 func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
-	pins, err := e.Pins.List()
+	pins, err := e.HostKeyPins.List()
 	if err != nil {
 		return err
 	}

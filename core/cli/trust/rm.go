@@ -16,7 +16,7 @@ import (
 
 type removeOptions struct {
 	host        string
-	destination installenv.Destination
+	destination installenv.DestinationOptions
 }
 
 func removeCommand(b installenv.Build) *command.Command {
@@ -33,14 +33,14 @@ different key, fleet removes only yours, and the team's pin applies from then on
 		MaxArgs:    1,
 		Positional: []*string{&opts.host},
 		// Older versions accepted and ignored the hidden flags, so they must not become errors.
-		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
+		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.HostKeyFlags().Hidden()),
 		Run:   factory.AdaptRun(installenv.WithEnv(b, opts.run)),
 	}
 }
 
 // run removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
 func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	if err := opts.destination.Check(c.Call); err != nil {
+	if err := opts.destination.CheckHostsAndPort(c.Call); err != nil {
 		return err
 	}
 
@@ -50,7 +50,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	h, err := opts.destination.Find(ctx, c, opts.host)
+	h, err := opts.destination.ResolveHostArg(ctx, c, opts.host)
 	if err != nil {
 		return err
 	}
@@ -66,14 +66,14 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 // removePin removes the user's pin. It fails if a team's pin keeps the same key trusted.
 func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerID) error {
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
-	own, ownErr := e.Pins.OwnPins(hostKeyID)
-	shared, sharedErr := e.Pins.TeamPins(hostKeyID)
+	own, ownErr := e.HostKeyPins.OwnPins(hostKeyID)
+	shared, sharedErr := e.HostKeyPins.TeamPins(hostKeyID)
 	if err := cmp.Or(ownErr, sharedErr); err != nil {
 		return err
 	}
 
 	if len(own) > 0 || len(shared) == 0 {
-		if err := e.Pins.Remove(ctx, hostKeyID); err != nil || len(shared) == 0 {
+		if err := e.HostKeyPins.Remove(ctx, hostKeyID); err != nil || len(shared) == 0 {
 			return err
 		}
 	}
@@ -84,7 +84,7 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerI
 	}
 
 	if planeErr == nil && p.Team() != nil {
-		if err := p.Changes().Queue(pinChange(hostKeyID)); err != nil {
+		if err := p.Changes().Queue(teamChangeForPin(hostKeyID)); err != nil {
 			return err
 		}
 		if err := team.Save(ctx, factory.TeamDeps(e.Call, p, "")); err != nil {
@@ -92,7 +92,7 @@ func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.ServerI
 		}
 	}
 
-	if shared, err := e.Pins.TeamPins(hostKeyID); err != nil || len(shared) == 0 {
+	if shared, err := e.HostKeyPins.TeamPins(hostKeyID); err != nil || len(shared) == 0 {
 		return err
 	}
 

@@ -17,7 +17,7 @@ import (
 type trustOptions struct {
 	host        string
 	all         bool
-	destination installenv.Destination
+	destination installenv.DestinationOptions
 }
 
 // Command returns fleet trust.
@@ -62,21 +62,21 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	case opts.all && (len(c.Args) > 0 || c.WantsJSON() || len(opts.destination.SSH.Args()) > 0):
 		return fault.Usagef("cannot use --all with HOST, ssh flags or --json")
 	case opts.all:
-		return opts.trustLinks(ctx, e, c)
+		return opts.pinUnpinnedLinks(ctx, e, c)
 	case len(c.Args) == 0:
 		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.UsageLine)
 	}
 
-	if err := opts.destination.Check(c.Call, host); err != nil {
+	if err := opts.destination.CheckHostsAndPort(c.Call, host); err != nil {
 		return err
 	}
 
-	by, err := opts.destination.Confirmation(c.Call)
+	by, err := opts.destination.HostKeyConfirmation(c.Call)
 	if err != nil {
 		return err
 	}
 
-	h, err := opts.destination.Find(ctx, c, host)
+	h, err := opts.destination.ResolveHostArg(ctx, c, host)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ type trustDoc struct {
 
 // hostKeyIDOf returns the lookup key for a destination's pinned host key.
 func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.ServerID, error) {
-	chain, err := e.Resolver.ResolveChain(ctx, h.Destination, h.SSHFlags)
+	chain, err := e.SSHResolver.ResolveChain(ctx, h.Destination, h.SSHFlags)
 	if err != nil {
 		return hostkey.ServerID{}, err
 	}
@@ -101,9 +101,9 @@ func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument)
 }
 
 func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.HostKeyOptions) error {
-	connector := e.Connector()
+	connector := e.SSHConnector()
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
-		connector.AskHostKey = installenv.AskHostKey(e.Call.Call)
+		connector.AskHostKey = installenv.HostKeyPrompt(e.Call.Call)
 	}
 
 	// Ignore any existing pin for the target, because the user is about to confirm its current key. Jump hosts
@@ -113,7 +113,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	old, err := e.Pins.OwnPins(hostKeyID)
+	old, err := e.HostKeyPins.OwnPins(hostKeyID)
 	if err != nil {
 		return err
 	}
@@ -131,11 +131,11 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	}
 
 	if ok, err := hostkey.CheckPinned(hostKeyID, old, peer.HostKey); ok && err == nil {
-		return reportTrusted(e, peer, "already pinned")
+		return queueAndPrintPin(e, peer, "already pinned")
 	}
 
 	seen := peer.SeenHostKey()
-	pins, err := e.Pins.OwnAndTeamPins(hostKeyID)
+	pins, err := e.HostKeyPins.OwnAndTeamPins(hostKeyID)
 	if err != nil {
 		return err
 	}
@@ -153,16 +153,16 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	return reportTrusted(e, peer, "pinned")
+	return queueAndPrintPin(e, peer, "pinned")
 }
 
-func reportTrusted(e *installenv.Env, peer *ssh.Peer, what string) error {
-	if err := e.Call.Factory.QueueTeamChange(pinChange(peer.HostKeyID)); err != nil {
+func queueAndPrintPin(e *installenv.Env, peer *ssh.Peer, what string) error {
+	if err := e.Call.Factory.QueueTeamChange(teamChangeForPin(peer.HostKeyID)); err != nil {
 		return err
 	}
 
 	if e.Call.WantsJSON() {
-		pins, err := e.Pins.OwnPins(peer.HostKeyID)
+		pins, err := e.HostKeyPins.OwnPins(peer.HostKeyID)
 		if err != nil {
 			return err
 		}
@@ -173,6 +173,6 @@ func reportTrusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 	return nil
 }
 
-func pinChange(hostKeyID hostkey.ServerID) localstate.TeamChange {
+func teamChangeForPin(hostKeyID hostkey.ServerID) localstate.TeamChange {
 	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: hostKeyID.String()}
 }

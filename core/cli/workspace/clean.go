@@ -25,7 +25,7 @@ func cleanCommand(via reach.Reach) *command.Command {
 			"workspace stays usable, and fleet workspace rm runs the script again.",
 		MinArgs: 2, MaxArgs: 2,
 		Positional: []*string{&opts.machine, &opts.name},
-		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
+		Flags:      command.JSONFlags(false).With(envFileFlag(&opts.variables), opts.sshAgent.Flag(sshAgentUsage)),
 		Run:        factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runClean(ctx, c, via, opts) }),
 	}
 }
@@ -52,10 +52,10 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 	}
 	defer stopSSHAgent()
 
-	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
+	kept, err := agent.RunWorkspaceCleanup(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
 	if err == nil && !kept.HasCleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
 
-	return c.PrintResult(agent.MachineCall.AnnotateJSON(kept), explainBusy(ctx, agent, opts.name, err), nil)
+	return c.PrintResult(agent.MachineCall.AnnotateJSON(kept), withBusySessionsHint(ctx, agent, opts.name, err), nil)
 }

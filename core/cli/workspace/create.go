@@ -20,16 +20,16 @@ import (
 )
 
 type createOptions struct {
-	machine, name    string
-	repos            []string
-	branch, base     string
-	baseSet          bool
-	prepare, cleanup pathFlag
-	binds            []string
-	root, shell      pathFlag
-	timeout          time.Duration
-	variables        reach.EnvFlags
-	sshAgent         reach.SSHAgentFlag
+	machine, name                string
+	repos                        []string
+	branch, baseRef              string
+	baseSet                      bool
+	prepareScript, cleanupScript pathFlag
+	boundDirs                    []string
+	rootDir, shell               pathFlag
+	timeout                      time.Duration
+	variables                    reach.EnvFlags
+	sshAgent                     reach.SSHAgentFlag
 }
 
 // pathFlag is the value of a flag that must not be empty if it is set.
@@ -69,14 +69,14 @@ interpreter. git and any tools that the scripts use must be installed on the mac
 		Flags: command.JSONFlags(false).With(
 			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
 			command.String(&opts.branch, "branch", "", "`BRANCH` for repositories without #BRANCH"),
-			command.String(&opts.base, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").TrackSet(&opts.baseSet),
-			opts.prepare.flag("prepare", "local script `FILE` to run before each command, or - for standard input"),
-			opts.cleanup.flag("cleanup", "local script `FILE` to run when the workspace is removed"),
-			command.Strings(&opts.binds, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
-			opts.root.flag("root", "create the workspace in `DIR` on the machine"),
+			command.String(&opts.baseRef, "base", "", "start a new branch at `REF`, which must exist (default: the default branch)").TrackSet(&opts.baseSet),
+			opts.prepareScript.flag("prepare", "local script `FILE` to run before each command, or - for standard input"),
+			opts.cleanupScript.flag("cleanup", "local script `FILE` to run when the workspace is removed"),
+			command.Strings(&opts.boundDirs, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
+			opts.rootDir.flag("root", "create the workspace in `DIR` on the machine"),
 			opts.shell.flag("shell", "run the scripts with the shell at `PATH`, instead of their #! line or the account's shell"),
 			command.Duration(&opts.timeout, "timeout", 0, "stop a script after `D` (default 10m)"),
-			scriptVariablesFlag(&opts.variables),
+			envFileFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runCreate(ctx, c, via, opts) }),
@@ -89,21 +89,21 @@ func (opts *createOptions) check() error {
 	}
 
 	switch {
-	case opts.baseSet && opts.base == "":
+	case opts.baseSet && opts.baseRef == "":
 		return fault.Usagef("--base is empty")
-	case opts.root.isSetButEmpty():
+	case opts.rootDir.isSetButEmpty():
 		return fault.Usagef("--root is empty")
 	case opts.shell.isSetButEmpty():
 		return fault.Usagef("--shell is empty")
-	case opts.prepare.isSetButEmpty():
+	case opts.prepareScript.isSetButEmpty():
 		return fault.Usagef("--prepare is empty")
-	case opts.cleanup.isSetButEmpty():
+	case opts.cleanupScript.isSetButEmpty():
 		return fault.Usagef("--cleanup is empty")
-	case slices.Contains(opts.binds, ""):
+	case slices.Contains(opts.boundDirs, ""):
 		return fault.Usagef("--bind is empty")
 	case slices.Contains(opts.variables.Files, ""):
 		return fault.Usagef("--env-file is empty")
-	case opts.prepare.path == "-" && opts.variables.ReadsStdin():
+	case opts.prepareScript.path == "-" && opts.variables.ReadsStdin():
 		return fault.Usagef("--prepare - and --env-file - cannot both read standard input")
 	}
 
@@ -143,7 +143,7 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	}
 
 	for i, note := range workspace.Notes {
-		workspace.Notes[i] = fault.FillMachineName(note, agent.Machine)
+		workspace.Notes[i] = fault.FillMachineName(note, agent.QuotedMachineName)
 	}
 
 	if c.WantsJSON() {
@@ -166,7 +166,7 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 		return nil
 	}
 
-	isOld, err := isOldAgent(ctx, agent)
+	isOld, err := lacksWorkspaceFeatures(ctx, agent)
 	switch {
 	case !isOld:
 		return err
@@ -182,9 +182,9 @@ func checkAgentSupports(ctx context.Context, agent *reach.Agent, req *wire.Works
 func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceRequest, error) {
 	req := &wire.WorkspaceRequest{
 		Name:     opts.name,
-		Root:     opts.root.path,
-		Base:     opts.base,
-		Binds:    opts.binds,
+		Root:     opts.rootDir.path,
+		Base:     opts.baseRef,
+		Binds:    opts.boundDirs,
 		Shell:    opts.shell.path,
 		TimeoutS: opts.timeout.Seconds(),
 	}
@@ -194,13 +194,13 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 		return nil, err
 	}
 
-	if req.Prepare, err = readScript(c, "prepare", opts.prepare.path); err != nil {
+	if req.Prepare, err = readScript(c, "prepare", opts.prepareScript.path); err != nil {
 		return nil, err
 	}
-	if req.Cleanup, err = readScript(c, "cleanup", opts.cleanup.path); err != nil {
+	if req.Cleanup, err = readScript(c, "cleanup", opts.cleanupScript.path); err != nil {
 		return nil, err
 	}
-	if req.Repos, err = workspaceRepos(opts.repos, opts.branch); err != nil {
+	if req.Repos, err = parseRepoArgs(opts.repos, opts.branch); err != nil {
 		return nil, err
 	}
 
@@ -211,8 +211,8 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 	return req, nil
 }
 
-// maxScript is the maximum size of a prepare or cleanup script, in bytes.
-const maxScript = 1 << 20
+// maxScriptBytes is the maximum size of a prepare or cleanup script, in bytes.
+const maxScriptBytes = 1 << 20
 
 // readScript reads the script that a flag names. Only the flag "prepare" accepts "-" for standard input.
 func readScript(c *command.Call, flag, name string) (string, error) {
@@ -231,12 +231,12 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 		r = f
 	}
 
-	b, err := io.ReadAll(io.LimitReader(r, maxScript+1))
+	b, err := io.ReadAll(io.LimitReader(r, maxScriptBytes+1))
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
-	case len(b) > maxScript:
-		return "", fault.Usagef("%s: the script is larger than %d bytes", name, maxScript)
+	case len(b) > maxScriptBytes:
+		return "", fault.Usagef("%s: the script is larger than %d bytes", name, maxScriptBytes)
 	}
 
 	text := string(textfile.Decode(b))
@@ -254,9 +254,9 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 	return text, nil
 }
 
-// workspaceRepos parses URL[#BRANCH] arguments. The first repository is checked out in the workspace itself.
+// parseRepoArgs parses URL[#BRANCH] arguments. The first repository is checked out in the workspace itself.
 // Each additional repository goes into a subdirectory named after it.
-func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error) {
+func parseRepoArgs(words []string, branch string) ([]wire.WorkspaceRepo, error) {
 	if branch != "" && len(words) == 0 {
 		return nil, fault.Usagef("--branch needs --repo")
 	}
@@ -282,7 +282,7 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		}
 
 		repos = append(repos, repo)
-		times[repoName(u)]++
+		times[cloneDirName(u)]++
 	}
 
 	taken := map[string]bool{}
@@ -292,7 +292,7 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		}
 
 		r := &repos[i]
-		r.Dir = repoName(r.URL)
+		r.Dir = cloneDirName(r.URL)
 		if times[r.Dir] > 1 && r.Branch != "" {
 			r.Dir += "-" + strings.ReplaceAll(r.Branch, "/", "-")
 		}
@@ -309,8 +309,8 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 	return repos, nil
 }
 
-// repoName returns the directory name that git clone uses.
-func repoName(url string) string {
+// cloneDirName returns the directory name that git clone uses.
+func cloneDirName(url string) string {
 	url = strings.TrimRight(url, "/")
 	url = strings.TrimSuffix(url, "/.git")
 	if i := strings.LastIndexByte(url, ':'); i > strings.LastIndexByte(url, '/') {

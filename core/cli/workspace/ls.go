@@ -60,7 +60,7 @@ func listWorkspaces(ctx context.Context, one *fanout.MachineCall, via reach.Reac
 	}
 	defer agent.Close()
 
-	list, err := agent.MeasuredWorkspaces(ctx)
+	list, err := agent.WorkspacesWithUsage(ctx)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -106,7 +106,7 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 			g.Add(row...)
 		}
 	}
-	defer noteKeptWorkspaces(c, done)
+	defer printKeptWorkspaces(c, done)
 
 	if len(g.Rows) == 0 {
 		c.Notef("no workspaces")
@@ -116,12 +116,12 @@ func printWorkspaces(c *command.Call, done []fanout.Success, many bool) error {
 	return g.Write(termtable.ScreenOf(c))
 }
 
-// noteKeptWorkspaces describes removed workspaces on standard error, so that the table has only workspaces that can be used.
-func noteKeptWorkspaces(c *command.Call, done []fanout.Success) {
+// printKeptWorkspaces describes removed workspaces on standard error, so that the table has only workspaces that can be used.
+func printKeptWorkspaces(c *command.Call, done []fanout.Success) {
 	for _, d := range done {
 		for _, kept := range d.JSONDocument.(*wire.Workspaces).Kept {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.DisplayName(), sizeCell(kept.Usage))
-			noteKeptWorkspace(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
+			printKeptWorkspaceHints(c, d.DisplayName(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
 	}
 }

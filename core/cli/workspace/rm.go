@@ -39,7 +39,7 @@ name to this command to delete it.`,
 		Positional: []*string{&opts.machine, &opts.name},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.yes, "yes", "delete unpushed and uncommitted work too, without asking"),
-			scriptVariablesFlag(&opts.variables),
+			envFileFlag(&opts.variables),
 			opts.sshAgent.Flag(sshAgentUsage),
 		),
 		Run: factory.AdaptRun(func(ctx context.Context, c *factory.Call) error { return runRm(ctx, c, via, opts) }),
@@ -68,14 +68,14 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	}
 	defer stopSSHAgent()
 
-	discard, err := mayDiscard(ctx, c.Call, agent, opts)
+	discard, err := mayDiscardUnsaved(ctx, c.Call, agent, opts)
 	if err != nil {
 		return err
 	}
 
 	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env, Discard: discard})
 	if err != nil {
-		return explainBusy(ctx, agent, opts.name, err)
+		return withBusySessionsHint(ctx, agent, opts.name, err)
 	}
 	if c.WantsJSON() {
 		return c.PrintJSON(agent.MachineCall.AnnotateJSON(removed))
@@ -88,15 +88,15 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
-		noteUnsaved(c.Call, removed.Unsaved)
-		noteKeptWorkspace(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSessionOptions().SSHAgentSocket != "")
+		printUnsavedWork(c.Call, removed.Unsaved)
+		printKeptWorkspaceHints(c.Call, agent.MachineCall.DisplayName(), *kept, agent.SSHSessionOptions().SSHAgentSocket != "")
 	}
 
 	return nil
 }
 
-// explainBusy names the running sessions in the hint, if the error says that the workspace is in use.
-func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err error) error {
+// withBusySessionsHint names the running sessions in the hint, if the error says that the workspace is in use.
+func withBusySessionsHint(ctx context.Context, agent *reach.Agent, workspace string, err error) error {
 	if fault.CodeOf(err) != wire.CodeWorkspaceBusy {
 		return err
 	}
@@ -125,22 +125,22 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.MachineCall.DisplayName()), strings.Join(kills, "\n"))
 }
 
-// mayDiscard reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
-func mayDiscard(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
+// mayDiscardUnsaved reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
+func mayDiscardUnsaved(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
 	if opts.yes || wire.IsKeptWorkspaceName(opts.name) {
 		return true, nil
 	}
 	if !c.WantsJSON() && c.Interactive() {
-		return confirmLoss(ctx, c, agent, opts)
+		return confirmUnsavedLoss(ctx, c, agent, opts)
 	}
-	if isOld, _ := isOldAgent(ctx, agent); isOld { // the removal reports a failure
+	if isOld, _ := lacksWorkspaceFeatures(ctx, agent); isOld { // the removal reports a failure
 		warnOfOldAgent(agent, "to keep unpushed or uncommitted work")
 	}
 	return false, nil
 }
 
-// confirmLoss is mayDiscard at a terminal. It also asks if the machine cannot tell whether there is unsaved work.
-func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
+// confirmUnsavedLoss is mayDiscardUnsaved at a terminal. It also asks if the machine cannot tell whether there is unsaved work.
+func confirmUnsavedLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
 	workspace, err := agent.Workspace(ctx, opts.name)
 	if err != nil {
 		return false, err
@@ -156,7 +156,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		return false, nil
 	default:
 		c.Notef("Workspace %s has work that exists nowhere else:", opts.name)
-		noteUnsaved(c, checkouts)
+		printUnsavedWork(c, checkouts)
 		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.MachineCall.DisplayName(), "--dir", workspace.Path))
 	}
 
@@ -178,14 +178,14 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		WithHint("to run the cleanup script and keep the files: fleet workspace clean %s %s", command.Quote(opts.machine), opts.name)
 }
 
-func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
+func printUnsavedWork(c *command.Call, checkouts []wire.UnsavedCheckout) {
 	for _, checkout := range checkouts {
 		c.Notef("  %s: %s", checkout.Path, command.Paragraph{Text: describeUnsaved(checkout), Indent: "    ", Verbatim: true})
 	}
 }
 
-// noteKeptWorkspace says where the files of a removed workspace are, and how to save or delete them.
-func noteKeptWorkspace(c *command.Call, machine string, kept wire.KeptWorkspace, hasSSHAgent bool) {
+// printKeptWorkspaceHints says where the files of a removed workspace are, and how to save or delete them.
+func printKeptWorkspaceHints(c *command.Call, machine string, kept wire.KeptWorkspace, hasSSHAgent bool) {
 	shell := []string{"fleet", "shell", machine, "--dir", kept.Path}
 	if hasSSHAgent { // git push needs it, but -A fails without one
 		shell = append(shell, "-A")

@@ -43,7 +43,7 @@ func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
 		{name: "web", yes: true, want: true},
 		{name: "web@kept", want: true},
 	} {
-		got, err := mayDiscard(t.Context(), &command.Call{JSON: c.json}, agent, rmOptions{name: c.name, yes: c.yes})
+		got, err := mayDiscardUnsaved(t.Context(), &command.Call{JSON: c.json}, agent, rmOptions{name: c.name, yes: c.yes})
 		if got != c.want || err != nil {
 			t.Errorf("%+v: got %t, error %v", c, got, err)
 		}
@@ -53,7 +53,7 @@ func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
 func TestHintToPushForwardsSSHAgent(t *testing.T) {
 	for hasSSHAgent, want := range map[bool]string{true: "--dir kept -A\n", false: "--dir kept\n"} {
 		var said strings.Builder
-		noteKeptWorkspace(&command.Call{Stderr: command.NewText(&said)}, "box", wire.KeptWorkspace{Path: "kept"}, hasSSHAgent)
+		printKeptWorkspaceHints(&command.Call{Stderr: command.NewText(&said)}, "box", wire.KeptWorkspace{Path: "kept"}, hasSSHAgent)
 		if !strings.Contains(said.String(), "fleet shell box "+want) {
 			t.Errorf("got %q, want %q", said.String(), want)
 		}

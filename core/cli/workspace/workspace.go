@@ -37,15 +37,15 @@ func checkWorkspaceName(name string) error {
 	return nil
 }
 
-// scriptVariablesFlag returns --env-file for the commands that run the scripts of a workspace.
-func scriptVariablesFlag(variables *reach.EnvFlags) command.Flag {
+// envFileFlag returns --env-file for the commands that run the scripts of a workspace.
+func envFileFlag(variables *reach.EnvFlags) command.Flag {
 	return variables.FileFlag("; the variables are passed to the scripts and to git, but are not stored")
 }
 
 const sshAgentUsage = "let git and the scripts use your ssh-agent during this command"
 
-// isOldAgent reports whether the agent neither keeps work nor knows bases, tags and #! lines.
-func isOldAgent(ctx context.Context, agent *reach.Agent) (bool, error) {
+// lacksWorkspaceFeatures reports whether the agent neither keeps work nor knows bases, tags and #! lines.
+func lacksWorkspaceFeatures(ctx context.Context, agent *reach.Agent) (bool, error) {
 	list, err := agent.Workspaces(ctx)
 	return err == nil && list.Kept == nil, err
 }

@@ -21,9 +21,9 @@ const maxActivities = wire.MaxActivityRecord / 64
 
 // Activities returns what people have begun on the machine from a time on.
 func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activities, error) {
-	resp, err := c.request(ctx, http.MethodGet, wire.PathActivity+"?since="+since.UTC().Format(time.RFC3339), nil, upgradeTo{})
+	resp, err := c.request(ctx, http.MethodGet, wire.PathActivity+"?since="+since.UTC().Format(time.RFC3339), nil, upgradeRequest{})
 	if fault.CodeOf(err) == wire.CodeNotFound {
-		return nil, tooold.Agent(c.Machine, "to keep an activity record")
+		return nil, tooold.Agent(c.QuotedMachineName, "to keep an activity record")
 	}
 	if err != nil {
 		return nil, err

@@ -120,7 +120,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 			frame.ExitStatus{SessionExit: wire.SessionExit{Code: 7}}))
 	})
 
-	got, exit, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
+	got, exit, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if err != nil || got != id || exit == nil || exit.Code != 7 {
 		t.Errorf("Run: got %q, exit %+v, error %v; want the same ID and exit code 7", got, exit, err)
 	}
@@ -134,7 +134,7 @@ func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 			nc.Write([]byte("HTTP/1.1 409 Conflict\r\nContent-Length: 30\r\n\r\n" + `{"error":{"code":"draining"}}` + "\n"))
 		}
 	})
-	id, exit, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
+	id, exit, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if f := fault.Of(err); id != "" || exit != nil || f == nil || f.Code != wire.CodeDraining {
 		t.Errorf("Run: got %q, exit %+v, error %v; want no ID, no exit and a refusal as draining", id, exit, err)
 	}
@@ -147,7 +147,7 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 		signals <- "INT"
 		nc.Read(make([]byte, 1)) // returns when the client has disconnected
 	})
-	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
+	id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
 	if id == "" || !errors.Is(err, ErrStartUnknown) {
 		t.Errorf("Run: got %q, error %v; want non-empty id and ErrUnknown", id, err)
 	}
@@ -191,7 +191,7 @@ func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 		frame.NewReader(nc).Next()
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, AcceptsInput: true, StdinOffset: 3}))
 	})
-	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), InputOffset: 5})
+	_, _, err := c.RunSession(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), InheritedInputBytes: 5})
 	if f := fault.Of(err); f == nil || f.Code != CodeInputLost {
 		t.Errorf("Run: got %v, want a fault with code %v", err, CodeInputLost)
 	}
@@ -235,7 +235,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 		}
 	})
 
-	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: bytes.NewReader(input[read:]), InputOffset: read, UnsentInput: input[read-unsent : read]})
+	_, _, err := c.RunSession(t.Context(), wire.SessionRequest{}, Attachment{Stdin: bytes.NewReader(input[read:]), InheritedInputBytes: read, InheritedInputTail: input[read-unsent : read]})
 	if err != nil || !bytes.Equal(got, input[received:]) {
 		t.Errorf("the session gets %d bytes, want %d, %v", len(got), len(input)-received, err)
 	}
@@ -244,7 +244,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
-		id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", ReconnectTimeout: 200 * time.Millisecond})
+		id, _, err := c.RunSession(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{QuotedMachineName: "box", ReconnectTimeout: 200 * time.Millisecond})
 		if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
 			t.Errorf("Run: got %q, error %v; want a session ID and connection_lost with a hint to list sessions", id, err)
 		}
@@ -268,7 +268,7 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 }
 
 // The session host has sent all output and exited, so the client's acknowledgements fail. A slow client must still
-// read all output and the exit code. If no exit code was sent, the client closes the connection after readTimeout.
+// read all output and the exit code. If no exit code was sent, the client closes the connection after readAfterFailureTimeout.
 func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 	const total = 3 * frame.MaxData
 	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{Session: "s_1", EndOffset: total})
@@ -384,7 +384,7 @@ func (g *gathering) written() string {
 
 func TestFailedWriteIsReportedWithoutPath(t *testing.T) {
 	err := outputError(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
-	if !errors.Is(err, ErrOutput) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
+	if !errors.Is(err, ErrOutputWrite) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
 		t.Errorf(`unwritten: got %v, want ErrOutput, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
 	}
 }

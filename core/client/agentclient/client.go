@@ -34,18 +34,18 @@ import (
 )
 
 const (
-	maxAnswer   = 4 << 20 // in bytes; a decoded answer can need a hundred times as much memory
-	callTimeout = 60 * time.Second
+	maxResponseBytes = 4 << 20 // in bytes; a decoded answer can need a hundred times as much memory
+	callTimeout      = 60 * time.Second
 )
 
-// errNoAnswer means that a request timed out. Such a request is not retried, to avoid doubling the wait.
-var errNoAnswer = errors.New("no answer")
+// errResponseTimeout means that a request timed out. Such a request is not retried, to avoid doubling the wait.
+var errResponseTimeout = errors.New("no answer")
 
 // Client is a client for one machine's agent. It is safe for concurrent use.
 type Client struct {
-	// Machine is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
+	// QuotedMachineName is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
 	// before the first request, or leave it empty.
-	Machine string
+	QuotedMachineName string
 	// OnWarning, if set, receives the agent's warning about a new session.
 	OnWarning func(text string)
 
@@ -120,7 +120,7 @@ func (e *Error) asFault() error {
 // token (401), request gets a new one and tries again once. If the connection ends without a
 // response, for example because the agent restarts, request also tries again once, but only if
 // repeating the request is harmless.
-func (c *Client) request(ctx context.Context, method, path string, in any, upgrade upgradeTo) (*http.Response, error) {
+func (c *Client) request(ctx context.Context, method, path string, in any, upgrade upgradeRequest) (*http.Response, error) {
 	var body []byte
 	if in != nil {
 		var err error
@@ -139,7 +139,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		mint = false
 		resp, err := c.send(ctx, method, path, tok, body, upgrade, responseTimeout(in))
 		if err != nil {
-			if isRepeatable(method, in) && !again && isConnectionLost(ctx, err) && !errors.Is(err, errNoAnswer) {
+			if isRepeatable(method, in) && !again && isConnectionLost(ctx, err) && !errors.Is(err, errResponseTimeout) {
 				again = true
 				continue
 			}
@@ -148,7 +148,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 
 		c.hasResponded.Store(true)
 		if resp.StatusCode < 300 {
-			c.forwardWarning(resp)
+			c.reportWarningHeader(resp)
 			return resp, nil
 		}
 
@@ -158,8 +158,8 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 			continue
 		}
 
-		if c.Machine != "" {
-			refused.Detail.Hint = fault.FillMachineName(refused.Detail.Hint, c.Machine)
+		if c.QuotedMachineName != "" {
+			refused.Detail.Hint = fault.FillMachineName(refused.Detail.Hint, c.QuotedMachineName)
 		}
 
 		return resp, refused.asFault()
@@ -221,7 +221,7 @@ func decodeRefusal(resp *http.Response) *Error {
 	return e
 }
 
-func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration) (*http.Response, error) {
+func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeRequest, wait time.Duration) (*http.Response, error) {
 	if upgrade.protocol != "" || wait > callTimeout {
 		return c.sendOnOwnConn(ctx, method, path, token, body, upgrade, wait)
 	}
@@ -236,7 +236,7 @@ func (c *Client) send(ctx context.Context, method, path string, token secret.Tex
 // doWithHeaderTimeout sends a request, and cancels it if the response does not start within the given time.
 func (c *Client) doWithHeaderTimeout(req *http.Request, timeout time.Duration) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	late := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, timeout)) })
+	late := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w in %v", errResponseTimeout, timeout)) })
 	defer late.Stop()
 	resp, err := c.http.Do(req.WithContext(ctx))
 	if err != nil {
@@ -275,10 +275,10 @@ func (s idleTimeoutBody) Read(p []byte) (int, error) {
 	return s.body.Read(p)
 }
 
-// doWithIdleTimeout sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
+// uploadWithIdleTimeout sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
 // callTimeout. Time spent reading the local source is excluded. The last 4 KiB and the response get the longer
 // scriptTimeout, because net/http does not report when the agent has read the last bytes.
-func (c *Client) doWithIdleTimeout(req *http.Request) (*http.Response, error) {
+func (c *Client) uploadWithIdleTimeout(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the upload stalled: the agent has read no data for %v", callTimeout)) })
 	defer late.Stop()
@@ -300,7 +300,7 @@ func (c *Client) doWithIdleTimeout(req *http.Request) (*http.Response, error) {
 }
 
 // idleTimeoutUpload is a request body that limits how long the agent may take to consume each chunk. Its timer
-// runs from the end of one Read to the start of the next.
+// runs from the end of one read to the start of the next.
 type idleTimeoutUpload struct {
 	io.ReadCloser
 	idleTimer *time.Timer
@@ -332,7 +332,7 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 	return c.token, nil
 }
 
-func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
+func (c *Client) doJSON(ctx context.Context, method, path string, in, out any) error {
 	// Test the connection before a potentially slow request. Also test it if this is the client's first request and
 	// is not safe to repeat, because such a request cannot be retried if the connection turns out to be broken.
 	if responseTimeout(in) > callTimeout || (!isRepeatable(method, in) && !c.hasResponded.Load()) {
@@ -345,18 +345,18 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	ctx, cancel := context.WithTimeout(ctx, 3*responseTimeout(in))
 	defer cancel()
 
-	resp, err := c.request(ctx, method, path, in, upgradeTo{})
+	resp, err := c.request(ctx, method, path, in, upgradeRequest{})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
 		return fault.New(fault.Unreachable, "agent_unreachable", "the agent's response is incomplete: %w", err)
 	}
-	if len(b) > maxAnswer {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent's response is longer than %d bytes", maxAnswer)
+	if len(b) > maxResponseBytes {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent's response is longer than %d bytes", maxResponseBytes)
 	}
 	if out == nil {
 		return nil
@@ -373,40 +373,40 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 // confirmed for the agent's credential.
 func (c *Client) Identity(ctx context.Context) (*wire.Identity, error) {
 	var v wire.Identity
-	return &v, c.call(ctx, http.MethodGet, wire.PathIdentity, nil, &v)
+	return &v, c.doJSON(ctx, http.MethodGet, wire.PathIdentity, nil, &v)
 }
 
 // Status returns the status of the agent.
 func (c *Client) Status(ctx context.Context) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus
-	return &v, c.call(ctx, http.MethodGet, wire.PathStatus, nil, &v)
+	return &v, c.doJSON(ctx, http.MethodGet, wire.PathStatus, nil, &v)
 }
 
 // Sessions lists the machine's sessions, including those that have ended.
 func (c *Client) Sessions(ctx context.Context) (*wire.Sessions, error) {
 	var v wire.Sessions
-	return &v, c.call(ctx, http.MethodGet, wire.PathSessions, nil, &v)
+	return &v, c.doJSON(ctx, http.MethodGet, wire.PathSessions, nil, &v)
 }
 
 // Session describes one session.
 func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) {
 	var v wire.Session
-	return &v, c.call(ctx, http.MethodGet, sessionPath(id), nil, &v)
+	return &v, c.doJSON(ctx, http.MethodGet, sessionPath(id), nil, &v)
 }
 
-// Create starts a session without attaching to it.
-func (c *Client) Create(ctx context.Context, req wire.SessionRequest) (*wire.Session, error) {
+// CreateSession starts a session without attaching to it.
+func (c *Client) CreateSession(ctx context.Context, req wire.SessionRequest) (*wire.Session, error) {
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
 	var v wire.Session
-	return &v, c.call(ctx, http.MethodPost, wire.PathSessions, req, &v)
+	return &v, c.doJSON(ctx, http.MethodPost, wire.PathSessions, req, &v)
 }
 
 // Signal sends a signal to a session's process group. signal is its name without SIG, such as TERM.
 func (c *Client) Signal(ctx context.Context, id, signal string) (*wire.Session, error) {
 	var v wire.Session
-	return &v, c.call(ctx, http.MethodPost, sessionPath(id)+"/signal", wire.SignalRequest{Signal: signal}, &v)
+	return &v, c.doJSON(ctx, http.MethodPost, sessionPath(id)+"/signal", wire.SignalRequest{Signal: signal}, &v)
 }
 
 // Stop sends a stop request. With wire.ReasonPerson, the agent stops. With wire.ReasonUpdate or
@@ -415,8 +415,8 @@ func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, er
 	return c.sendControl(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
 }
 
-// Start undoes an explicit stop by removing the latch file. It works only while the agent process is running.
-func (c *Client) Start(ctx context.Context) (*wire.AgentStatus, error) {
+// UndoStop undoes an explicit stop by removing the latch file. It works only while the agent process is running.
+func (c *Client) UndoStop(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.sendControl(ctx, wire.PathStart, nil)
 }
 
@@ -425,8 +425,8 @@ func (c *Client) Restart(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.sendControl(ctx, wire.PathRestart, nil)
 }
 
-// Update makes the agent switch to another version that is installed on the machine.
-func (c *Client) Update(ctx context.Context, req wire.UpdateRequest) (*wire.AgentStatus, error) {
+// SwitchVersion makes the agent switch to another version that is installed on the machine.
+func (c *Client) SwitchVersion(ctx context.Context, req wire.UpdateRequest) (*wire.AgentStatus, error) {
 	return c.sendControl(ctx, wire.PathUpdate, req)
 }
 
@@ -440,14 +440,14 @@ func (c *Client) Undrain(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.sendControl(ctx, wire.PathUndrain, nil)
 }
 
-// Probe runs the machine's probes now and returns the status with their findings.
-func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
+// RunProbes runs the machine's probes now and returns the status with their findings.
+func (c *Client) RunProbes(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.sendControl(ctx, wire.PathProbe, nil)
 }
 
 // HealthChecks returns the last result of each health check. An older agent answers wire.CodeNotFound.
 func (c *Client) HealthChecks(ctx context.Context) (checks wire.HealthChecks, err error) {
-	err = c.call(ctx, "GET", wire.PathHealthChecks, nil, &checks)
+	err = c.doJSON(ctx, "GET", wire.PathHealthChecks, nil, &checks)
 	return checks, err
 }
 
@@ -455,12 +455,12 @@ func (c *Client) HealthChecks(ctx context.Context) (checks wire.HealthChecks, er
 // if that order has not started. An agent without wire.FeatureBatches refuses the request.
 func (c *Client) PickUpOrders(ctx context.Context, order string) (session string, err error) {
 	var answer wire.OrderPickedUp
-	err = c.call(ctx, "POST", wire.PathOrderPickup, wire.OrderPickup{Order: order}, &answer)
+	err = c.doJSON(ctx, "POST", wire.PathOrderPickup, wire.OrderPickup{Order: order}, &answer)
 	return answer.Session, err
 }
 
-// CancelOrder tells the agent never to start an order that was signed before now.
-func (c *Client) CancelOrder(ctx context.Context, order string) error {
+// PreventOrderStart tells the agent never to start an order that was signed before now.
+func (c *Client) PreventOrderStart(ctx context.Context, order string) error {
 	_, err := c.sendControl(ctx, wire.PathOrderCancel, wire.OrderCancel{Order: order, At: wire.Time{Time: time.Now()}})
 	return err
 }
@@ -468,21 +468,21 @@ func (c *Client) CancelOrder(ctx context.Context, order string) error {
 // sendControl sends a control request, such as stop or drain, and returns the agent's resulting status.
 func (c *Client) sendControl(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus
-	return &v, c.call(ctx, http.MethodPost, path, in, &v)
+	return &v, c.doJSON(ctx, http.MethodPost, path, in, &v)
 }
 
 func sessionPath(id string) string { return wire.PathSessions + "/" + url.PathEscape(id) }
 
 // Stream is one connection to a session.
 type Stream struct {
-	Session    string
+	SessionID  string
 	rw         io.ReadWriteCloser
 	sentAttach bool // true if the Attach frame was already sent along with the HTTP request
 	writeMu    sync.Mutex
 	*frame.Reader
 }
 
-// Write sends encoded frames. Unlike the Write of an SSH channel, it is safe for concurrent use.
+// Write sends encoded frames. Unlike a write to an SSH channel, it is safe for concurrent use.
 func (s *Stream) Write(b []byte) (int, error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
@@ -492,17 +492,17 @@ func (s *Stream) Write(b []byte) (int, error) {
 // Close closes the connection. The session continues.
 func (s *Stream) Close() error { return s.rw.Close() }
 
-// Open connects to a session's stream. The caller has to send frame.Attach first.
-func (c *Client) Open(ctx context.Context, id string) (*Stream, error) {
-	return c.openWith(ctx, id, nil)
+// OpenSessionStream connects to a session's stream. The caller has to send frame.Attach first.
+func (c *Client) OpenSessionStream(ctx context.Context, id string) (*Stream, error) {
+	return c.openWithFrames(ctx, id, nil)
 }
 
-func (c *Client) openWith(ctx context.Context, id string, firstFrames []byte) (*Stream, error) {
+func (c *Client) openWithFrames(ctx context.Context, id string, firstFrames []byte) (*Stream, error) {
 	return c.openStream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil, firstFrames)
 }
 
-// Exec starts a session and connects to its stream in one round trip.
-func (c *Client) Exec(ctx context.Context, req wire.SessionRequest) (*Stream, error) {
+// StartSessionStream starts a session and connects to its stream in one round trip.
+func (c *Client) StartSessionStream(ctx context.Context, req wire.SessionRequest) (*Stream, error) {
 	req.Attached = true
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
@@ -511,7 +511,7 @@ func (c *Client) Exec(ctx context.Context, req wire.SessionRequest) (*Stream, er
 }
 
 func (c *Client) openStream(ctx context.Context, method, path string, in any, firstFrames []byte) (*Stream, error) {
-	resp, err := c.upgrade(ctx, method, path, in, upgradeTo{wire.UpgradeSession, firstFrames})
+	resp, err := c.upgrade(ctx, method, path, in, upgradeRequest{wire.UpgradeSession, firstFrames})
 	if err != nil {
 		return nil, err
 	}
@@ -521,17 +521,17 @@ func (c *Client) openStream(ctx context.Context, method, path string, in any, fi
 		return nil, errors.New("the agent did not upgrade the connection")
 	}
 	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirst))
-	return &Stream{Session: resp.Header.Get(wire.HeaderSession), rw: rw, sentAttach: n > 0, Reader: frame.NewReader(rw)}, nil
+	return &Stream{SessionID: resp.Header.Get(wire.HeaderSession), rw: rw, sentAttach: n > 0, Reader: frame.NewReader(rw)}, nil
 }
 
-func (c *Client) forwardWarning(resp *http.Response) {
+func (c *Client) reportWarningHeader(resp *http.Response) {
 	text, _ := url.PathUnescape(resp.Header.Get(wire.HeaderWarning)) // "" if it is malformed
 	if text != "" && c.OnWarning != nil {
-		c.OnWarning(fault.FillMachineName(text, cmp.Or(c.Machine, "MACHINE")))
+		c.OnWarning(fault.FillMachineName(text, cmp.Or(c.QuotedMachineName, "MACHINE")))
 	}
 }
 
-func (c *Client) upgrade(ctx context.Context, method, path string, in any, to upgradeTo) (*http.Response, error) {
+func (c *Client) upgrade(ctx context.Context, method, path string, in any, to upgradeRequest) (*http.Response, error) {
 	resp, err := c.request(ctx, method, path, in, to)
 	if err == nil && resp.StatusCode != http.StatusSwitchingProtocols {
 		resp.Body.Close()

@@ -15,16 +15,16 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its ChecksumAlgorithm, Skip, SkipAnyTime, Compress, Revise, Pace and Yield.
+	// Request is the request to the agent. Run sets its SumAlgorithm, SkipExisting, SkipAnyTime, Compress, AllowRevise, Pace and Yield.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
 	// InPlace makes this computer write into the existing files of Destination.
 	InPlace bool
-	// Codec, unless it is nil, compresses the copy if the agent supports that.
-	Codec filecopy.NewCodec
+	// NewCodec, unless it is nil, compresses the copy if the agent supports that.
+	NewCodec filecopy.NewCodec
 	// OnAccepted, unless it is nil, gets the agent's answer before anything is written.
-	OnAccepted func(TreeAnswer)
+	OnAccepted func(TreeCopyAnswer)
 	// OnProblem is called for each file or directory that is not copied. OnProgress is called with the number of
 	// files and bytes written so far. Both functions must be safe for concurrent use.
 	OnProblem    func(filecopy.Problem)
@@ -50,7 +50,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.SumAlgorithm = wire.TreeSumXXH64
 	req.SkipExisting = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
 	req.SkipAnyTime = c.Source != nil
-	req.Compress = c.Codec != nil
+	req.Compress = c.NewCodec != nil
 	req.AllowRevise = true
 	endpoints := []CopyEndpoint{{client, req.ID}}
 	req.Pace = true
@@ -68,11 +68,11 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	sum := filecopy.Checksum(a.ChecksumAlgorithm == wire.TreeSumXXH64)
 	if !a.Compresses {
-		c.Codec = nil
+		c.NewCodec = nil
 	}
 
 	var pacing *filecopy.Pacing
-	if a.Paces {
+	if a.UsesPacing {
 		pacing = filecopy.NewPacing(req.Yield)
 		wg.Go(func() { YieldWhileShared(ctx, endpoints, pacing) })
 	}
@@ -90,15 +90,15 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
-			SkipExisting: a.Resumes || (a.Skips && a.DestinationExists), SendSamples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
-			CanRevise: a.Revises, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+			SkipExisting: a.Resumes || (a.SkipsExisting && a.DestinationExists), SendSamples: a.AcceptsSamples, Lookahead: a.Lookahead, Codec: c.NewCodec, Pacing: pacing,
+			CanRevise: a.AcceptsRevisions, OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		SkipExisting: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
+		SkipExisting: a.SkipsExisting, Codec: c.NewCodec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, OnProgress: c.OnProgress,
 		OnCheckpoint: c.OnCheckpoint, OnLanesWanted: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
@@ -107,7 +107,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 // CopyEndpoint identifies the agent at one end of a copy.
 type CopyEndpoint struct {
 	Client *Client
-	ID     string // the ID of the copy, as in wire.TreeRequest
+	CopyID string // the ID of the copy, as in wire.TreeRequest
 }
 
 // sharingPollInterval is how often a copy asks the mux about other commands.
@@ -130,12 +130,12 @@ func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *fil
 }
 
 // ThroughputMeter measures the speed of a copy for AddLanesAsNeeded.
-type ThroughputMeter struct{ written atomic.Int64 }
+type ThroughputMeter struct{ writtenBytes atomic.Int64 }
 
 // WrapProgress returns a progress function that feeds the meter and then calls next(), which can be nil.
 func (m *ThroughputMeter) WrapProgress(next func(files, bytes int64)) func(files, bytes int64) {
 	return func(files, bytes int64) {
-		m.written.Store(bytes)
+		m.writtenBytes.Store(bytes)
 		if next != nil {
 			next(files, bytes)
 		}
@@ -143,10 +143,10 @@ func (m *ThroughputMeter) WrapProgress(next func(files, bytes int64)) func(files
 }
 
 const (
-	// channelWindow is how many bytes a channel of OpenSSH carries in one round trip.
-	channelWindow = 2 << 20
-	// minSample covers several progress reports.
-	minSample = 300 * time.Millisecond
+	// sshChannelWindowBytes is how many bytes a channel of OpenSSH carries in one round trip.
+	sshChannelWindowBytes = 2 << 20
+	// minSampleDuration covers several progress reports.
+	minSampleDuration = 300 * time.Millisecond
 )
 
 // laneSteps lists the steps by which a copy grows: the connections that it adds, and the round-trip time from which they help.
@@ -155,16 +155,16 @@ var laneSteps = []struct {
 	minRTT time.Duration
 }{{3, 10 * time.Millisecond}, {4, 40 * time.Millisecond}}
 
-// awaitFullWindows returns true when the copy moves at least half of what the windows of its connections allow, and false when
+// awaitWindowSaturation returns true when the copy moves at least half of what the windows of its connections allow, and false when
 // the context ends.
-func (m *ThroughputMeter) awaitFullWindows(ctx context.Context, connections int, rtt time.Duration) bool {
+func (m *ThroughputMeter) awaitWindowSaturation(ctx context.Context, connections int, rtt time.Duration) bool {
 	for {
-		before, began := m.written.Load(), time.Now()
-		if !backoff.Sleep(ctx, max(minSample, 2*rtt)) {
+		before, began := m.writtenBytes.Load(), time.Now()
+		if !backoff.Sleep(ctx, max(minSampleDuration, 2*rtt)) {
 			return false
 		}
-		allowed := float64(connections*channelWindow) * float64(time.Since(began)) / float64(rtt)
-		if float64(m.written.Load()-before) >= allowed/2 {
+		allowed := float64(connections*sshChannelWindowBytes) * float64(time.Since(began)) / float64(rtt)
+		if float64(m.writtenBytes.Load()-before) >= allowed/2 {
 			return true
 		}
 	}
@@ -172,7 +172,7 @@ func (m *ThroughputMeter) awaitFullWindows(ctx context.Context, connections int,
 
 // AddLanesAsNeeded opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
 // lengthen the queue in which keystrokes wait. For each lane, AddLanesAsNeeded dials every agent in `endpoints` and passes the
-// connections to add(). The caller must end the context with the copy.
+// connections to recordAndAppend(). The caller must end the context with the copy.
 func AddLanesAsNeeded(ctx context.Context, endpoints []CopyEndpoint, meter *ThroughputMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
 	for _, p := range endpoints {
@@ -181,7 +181,7 @@ func AddLanesAsNeeded(ctx context.Context, endpoints []CopyEndpoint, meter *Thro
 
 	connections := 1
 	for _, step := range laneSteps {
-		if rtt < step.minRTT || !meter.awaitFullWindows(ctx, connections, rtt) {
+		if rtt < step.minRTT || !meter.awaitWindowSaturation(ctx, connections, rtt) {
 			return
 		}
 		openLanes(ctx, endpoints, step.lanes, add)
@@ -195,7 +195,7 @@ func openLanes(ctx context.Context, endpoints []CopyEndpoint, n int, add func([]
 		wg.Go(func() {
 			var lanes []net.Conn
 			for _, p := range endpoints {
-				conn, _, err := p.Client.OpenTreeCopy(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.ID})
+				conn, _, err := p.Client.OpenTreeCopy(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.CopyID})
 				if err != nil { // the copy continues with fewer connections
 					break
 				}

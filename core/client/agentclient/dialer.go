@@ -32,16 +32,16 @@ func ConnStateOf(ctx context.Context, d Dialer) wire.ConnState {
 	return wire.ConnState{}
 }
 
-type spareKey struct{}
+type spareConnKey struct{}
 
 // allowSpareConn returns the context for a request that is safe to repeat. See AcceptsSpareConn.
 func allowSpareConn(ctx context.Context) context.Context {
-	return context.WithValue(ctx, spareKey{}, new(atomic.Bool))
+	return context.WithValue(ctx, spareConnKey{}, new(atomic.Bool))
 }
 
 // AcceptsSpareConn tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
-// is so for the first attempt of Forward and Attach. If the connection turns out to be dead, the second attempt needs a new one.
+// is so for the first attempt of DialRemote and Attach. If the connection turns out to be dead, the second attempt needs a new one.
 func AcceptsSpareConn(ctx context.Context) bool {
-	tried, isAllowed := ctx.Value(spareKey{}).(*atomic.Bool)
+	tried, isAllowed := ctx.Value(spareConnKey{}).(*atomic.Bool)
 	return isAllowed && !tried.Swap(true)
 }

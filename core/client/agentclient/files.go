@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-func filePath(p string, query string) string {
+func fileURLPath(p string, query string) string {
 	at := wire.PathFiles + url.PathEscape(p)
 	if query != "" {
 		at += "?" + query
@@ -39,23 +39,23 @@ func (c *Client) Stat(ctx context.Context, p string, follow bool) (*wire.FileInf
 		query += "&follow"
 	}
 	var i wire.FileInfo
-	return &i, c.call(ctx, http.MethodGet, filePath(p, query), nil, &i)
+	return &i, c.doJSON(ctx, http.MethodGet, fileURLPath(p, query), nil, &i)
 }
 
-// maxLine is the maximum length of a line in a directory listing, in bytes.
-const maxLine = 64 << 10
+// maxListingLineBytes is the maximum length of a line in a directory listing, in bytes.
+const maxListingLineBytes = 64 << 10
 
-// List calls onEvent() for every entry of a directory, in the order in which the machine sends them. An
+// ListDir calls each() for every entry of a directory, in the order in which the machine sends them. An
 // incomplete listing is an error.
-func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) error) error {
-	resp, err := c.request(ctx, http.MethodGet, filePath(p, "list"), nil, upgradeTo{})
+func (c *Client) ListDir(ctx context.Context, p string, each func(wire.FileInfo) error) error {
+	resp, err := c.request(ctx, http.MethodGet, fileURLPath(p, "list"), nil, upgradeRequest{})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
 	lines := bufio.NewScanner(withIdleTimeout(resp.Body))
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxListingLineBytes)
 	for lines.Scan() {
 		var l wire.FileLine
 		if err := json.Unmarshal(lines.Bytes(), &l); err != nil {
@@ -83,13 +83,13 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 	return fault.New(fault.Unreachable, "agent_unreachable", "the connection closed before the listing was complete")
 }
 
-// readTries is how many consecutive attempts may return no new data before Read gives up.
-const readTries = 5
+// maxReadsWithoutProgress is how many consecutive attempts may return no new data before Read gives up.
+const maxReadsWithoutProgress = 5
 
-// Read writes the content of a file to w, from the given offset on. It writes at most limit bytes,
+// ReadFile writes the content of a file to w, from the given offset on. It writes at most limit bytes,
 // or everything if limit is negative. If the connection is lost, it reconnects and continues at the
 // same offset, provided that the file has not changed. It verifies the machine's checksum.
-func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Writer) (*wire.FileInfo, error) {
+func (c *Client) ReadFile(ctx context.Context, p string, from, limit int64, w io.Writer) (*wire.FileInfo, error) {
 	r := &fileDownload{client: c, path: p, offset: from, endOffset: -1, w: w}
 	if limit >= 0 {
 		r.endOffset = from + limit
@@ -105,7 +105,7 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 			failed = 0
 		}
 
-		if failed++; failed >= readTries || ctx.Err() != nil || IsLoginRefused(err) {
+		if failed++; failed >= maxReadsWithoutProgress || ctx.Err() != nil || IsLoginRefused(err) {
 			return nil, err
 		}
 
@@ -148,7 +148,7 @@ func (r *fileDownload) attempt(ctx context.Context) (done bool, err error) {
 		header.Set("If-Match", strconv.Quote(r.info.ETag))
 	}
 
-	resp, err := r.client.requestWith(ctx, http.MethodGet, filePath(r.path, ""), header, nil, nil)
+	resp, err := r.client.requestWithHeaders(ctx, http.MethodGet, fileURLPath(r.path, ""), header, nil, nil)
 	if err != nil {
 		var refused *Error
 		if errors.As(err, &refused) && refused.Detail.Code == wire.CodePrecondition && r.info != nil {
@@ -223,9 +223,9 @@ type WriteOptions struct {
 	CreateParents bool   // create missing directories; an older agent ignores it
 }
 
-// Write atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
+// WriteFile atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
 // because r can be read only once.
-func (c *Client) Write(ctx context.Context, p string, how WriteOptions, r io.Reader) (*wire.FileInfo, error) {
+func (c *Client) WriteFile(ctx context.Context, p string, how WriteOptions, r io.Reader) (*wire.FileInfo, error) {
 	query := url.Values{}
 	if how.Mode != "" {
 		query.Set("mode", how.Mode)
@@ -244,12 +244,12 @@ func (c *Client) Write(ctx context.Context, p string, how WriteOptions, r io.Rea
 
 	trailer := http.Header{wire.HeaderSHA256: nil}
 	body := &checksumBody{r: r, sum: sha256.New(), trailer: trailer}
-	resp, err := c.requestWith(ctx, http.MethodPut, filePath(p, query.Encode()), header, body, trailer)
+	resp, err := c.requestWithHeaders(ctx, http.MethodPut, fileURLPath(p, query.Encode()), header, body, trailer)
 	if own := body.readErr(); own != nil { // report the local read error, which caused the request to fail
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
 	}
 	if err != nil && how.OnConflict == wire.ConflictInPlace {
-		return nil, orTooOld(err, compat.UnknownConflict, "--in-place")
+		return nil, explainIfTooOld(err, compat.UnknownConflictMode, "--in-place")
 	}
 	if err != nil {
 		return nil, err
@@ -257,7 +257,7 @@ func (c *Client) Write(ctx context.Context, p string, how WriteOptions, r io.Rea
 	defer resp.Body.Close()
 
 	var i wire.FileInfo
-	if err := json.NewDecoder(io.LimitReader(withIdleTimeout(resp.Body), maxLine)).Decode(&i); err != nil {
+	if err := json.NewDecoder(io.LimitReader(withIdleTimeout(resp.Body), maxListingLineBytes)).Decode(&i); err != nil {
 		return nil, fault.New(fault.Unreachable, "agent_unreachable",
 			"the agent's response is incomplete, so the file may or may not have been written: %w", err)
 	}
@@ -272,8 +272,8 @@ type checksumBody struct {
 	sum     hash.Hash
 	trailer http.Header
 
-	mu  sync.Mutex
-	err error
+	mu        sync.Mutex
+	sourceErr error
 }
 
 func (s *checksumBody) Read(p []byte) (int, error) {
@@ -284,7 +284,7 @@ func (s *checksumBody) Read(p []byte) (int, error) {
 		s.trailer.Set(wire.HeaderSHA256, hex.EncodeToString(s.sum.Sum(nil)))
 	case err != nil:
 		s.mu.Lock()
-		s.err = err
+		s.sourceErr = err
 		s.mu.Unlock()
 	}
 	return n, err
@@ -293,7 +293,7 @@ func (s *checksumBody) Read(p []byte) (int, error) {
 func (s *checksumBody) readErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.err
+	return s.sourceErr
 }
 
 // Remove removes a file, a symbolic link or an empty directory. With all=true, it also removes a
@@ -309,7 +309,7 @@ func (c *Client) Remove(ctx context.Context, p, match string, all bool) error {
 		header.Set("If-Match", strconv.Quote(match))
 	}
 
-	resp, err := c.requestWith(ctx, http.MethodDelete, filePath(p, query), header, nil, nil)
+	resp, err := c.requestWithHeaders(ctx, http.MethodDelete, fileURLPath(p, query), header, nil, nil)
 	if err != nil {
 		return err
 	}
@@ -317,10 +317,10 @@ func (c *Client) Remove(ctx context.Context, p, match string, all bool) error {
 	return resp.Body.Close()
 }
 
-// requestWith sends a request with the given headers, and a body that can be read only once. Before any
+// requestWithHeaders sends a request with the given headers, and a body that can be read only once. Before any
 // request other than GET, it asks for the agent's identity. This checks that the agent answers at all, and
 // replaces an invalid token before the body is sent.
-func (c *Client) requestWith(ctx context.Context, method, path string, header http.Header, body io.Reader, trailer http.Header) (*http.Response, error) {
+func (c *Client) requestWithHeaders(ctx context.Context, method, path string, header http.Header, body io.Reader, trailer http.Header) (*http.Response, error) {
 	if method != http.MethodGet {
 		if _, err := c.Identity(ctx); err != nil {
 			return nil, err
@@ -333,9 +333,9 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 			return nil, err
 		}
 
-		resp, err := c.sendWith(ctx, method, path, header, tok, body, trailer)
+		resp, err := c.sendWithHeaders(ctx, method, path, header, tok, body, trailer)
 		if method == http.MethodGet && isConnectionLost(ctx, err) {
-			resp, err = c.sendWith(ctx, method, path, header, tok, body, trailer)
+			resp, err = c.sendWithHeaders(ctx, method, path, header, tok, body, trailer)
 		}
 		if err != nil {
 			return nil, unreachableError(ctx, err)
@@ -353,7 +353,7 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 	}
 }
 
-func (c *Client) sendWith(
+func (c *Client) sendWithHeaders(
 	ctx context.Context, method, path string, header http.Header, token secret.Text, body io.Reader, trailer http.Header,
 ) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, body)
@@ -364,7 +364,7 @@ func (c *Client) sendWith(
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	req.Trailer = trailer
 	if method != http.MethodGet { // removing a large tree or flushing a large file can be slow
-		return c.doWithIdleTimeout(req)
+		return c.uploadWithIdleTimeout(req)
 	}
 	return c.doWithHeaderTimeout(req, callTimeout)
 }

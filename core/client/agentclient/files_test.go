@@ -33,11 +33,11 @@ func TestOnlyChangesWaitForSlowDisk(t *testing.T) {
 		if err := c.Remove(t.Context(), "large", "", true); err != nil {
 			t.Errorf("rm: %v", err)
 		}
-		if _, err := c.Write(t.Context(), "large", WriteOptions{}, strings.NewReader("x")); err != nil {
+		if _, err := c.WriteFile(t.Context(), "large", WriteOptions{}, strings.NewReader("x")); err != nil {
 			t.Errorf("write: %v", err)
 		}
 
-		_, err := c.Read(t.Context(), "file", 0, -1, io.Discard)
+		_, err := c.ReadFile(t.Context(), "file", 0, -1, io.Discard)
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
 			t.Errorf("cat: %v", err)
 		}
@@ -53,14 +53,14 @@ func TestListingWithoutFilesEnds(t *testing.T) {
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
 		io.WriteString(nc, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+strings.Repeat("{}\n", 100)+`{"end":true}`+"\n")
 	})
-	if err := c.List(t.Context(), "dir", func(wire.FileInfo) error { return nil }); err == nil {
+	if err := c.ListDir(t.Context(), "dir", func(wire.FileInfo) error { return nil }); err == nil {
 		t.Error("lines without a file were accepted, so a listing could go on forever")
 	}
 }
 
 func TestLongAnswersAreRefused(t *testing.T) {
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-		io.WriteString(nc, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+`{"sessions":[{}`+strings.Repeat(",{}", maxAnswer/3)+"]}")
+		io.WriteString(nc, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+`{"sessions":[{}`+strings.Repeat(",{}", maxResponseBytes/3)+"]}")
 	})
 	if _, err := c.Sessions(t.Context()); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
 		t.Errorf("Sessions: got %v, want a refusal as too large", err)
@@ -86,7 +86,7 @@ func TestReadWritesNoMoreThanAskedFor(t *testing.T) {
 		io.WriteString(nc, "HTTP/1.1 200 OK\r\nConnection: close\r\n"+wire.HeaderFile+": {}\r\n\r\n"+strings.Repeat("x", 1<<20))
 	})
 	var out strings.Builder
-	if _, err := c.Read(t.Context(), "file", 0, 10, &out); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
+	if _, err := c.ReadFile(t.Context(), "file", 0, 10, &out); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
 		t.Errorf(`Read("file", 0, 10, &out): got %v, want a refusal as too large`, err)
 	}
 	if out.Len() > 10 {
@@ -119,10 +119,10 @@ func TestReadsEndIfAgentStopsSending(t *testing.T) {
 		defer c.Close()
 
 		for name, do := range map[string]func() error{
-			"ls":  func() error { return c.List(t.Context(), "dir", func(wire.FileInfo) error { return nil }) },
-			"cat": func() error { _, err := c.Read(t.Context(), "file", 0, -1, io.Discard); return err },
+			"ls":  func() error { return c.ListDir(t.Context(), "dir", func(wire.FileInfo) error { return nil }) },
+			"cat": func() error { _, err := c.ReadFile(t.Context(), "file", 0, -1, io.Discard); return err },
 			"write": func() error {
-				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
+				_, err := c.WriteFile(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
 				return err
 			},
 			"watch": func() error { return c.Watch(t.Context(), WatchOptions{}, func(wire.WatchEvent) error { return nil }) },
@@ -164,7 +164,7 @@ func TestWriteEndsIfAgentStopsReading(t *testing.T) {
 				defer c.Close()
 
 				began := time.Now()
-				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader(strings.Repeat("x", x.size)))
+				_, err := c.WriteFile(t.Context(), "file", WriteOptions{}, strings.NewReader(strings.Repeat("x", x.size)))
 				if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" || time.Since(began) > x.most {
 					t.Errorf("%v after %s", err, time.Since(began))
 				}
@@ -194,7 +194,7 @@ func TestWriteWaitsForSlowSource(t *testing.T) {
 		defer a.wg.Wait()
 		c := New(a)
 		defer c.Close()
-		if _, err := c.Write(t.Context(), "file", WriteOptions{}, &slowSource{}); err != nil {
+		if _, err := c.WriteFile(t.Context(), "file", WriteOptions{}, &slowSource{}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -13,16 +13,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// maxBatch limits the input in one read or write, in bytes. A session host can leave a quarter of frame.Window
+// maxInputBatchBytes limits the input in one read or write, in bytes. A session host can leave a quarter of frame.Window
 // unacknowledged, and a batch must fit beside that.
-const maxBatch = frame.Window / 2
+const maxInputBatchBytes = frame.Window / 2
 
 // uplink sends input, signals, terminal sizes and acknowledgements on one connection.
 type uplink struct {
-	follower      *follower
+	follower      *sessionFollower
 	stream        *Stream
 	stallDetector *stallDetector
-	acks          chan int64
+	pendingAck    chan int64
 	done          chan struct{}
 	readSequence  atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
 
@@ -30,13 +30,13 @@ type uplink struct {
 	keepsInputOpen bool
 }
 
-// ack queues an acknowledgement. It replaces an earlier acknowledgement that was not sent yet.
-func (u *uplink) ack(offset int64) {
+// queueAck queues an acknowledgement. It replaces an earlier acknowledgement that was not sent yet.
+func (u *uplink) queueAck(offset int64) {
 	select {
-	case <-u.acks:
+	case <-u.pendingAck:
 	default:
 	}
-	u.acks <- offset
+	u.pendingAck <- offset
 }
 
 // run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
@@ -56,16 +56,16 @@ func (u *uplink) run(sent int64) error {
 
 	for {
 		next := u.follower.input.unsentFrom(sent, buf)
-		if next.size > 0 {
-			if err := u.stallDetector.noteKey(); err != nil {
+		if next.inputBytes > 0 {
+			if err := u.stallDetector.recordKeystroke(); err != nil {
 				return err
 			}
 		}
 
 		buf = buf[:0]
 		switch {
-		case next.size > 0 && !next.stalled:
-			sent += next.size
+		case next.inputBytes > 0 && !next.stalled:
+			sent += next.inputBytes
 			buf = u.appendControlFrames(next.frames) // interleave control frames, so that a long input does not delay them
 		case next.eof && !next.stalled && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
@@ -80,11 +80,11 @@ func (u *uplink) run(sent int64) error {
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
 				buf = u.stallDetector.appendHeartbeat(buf)
 			case <-u.stallDetector.escalationDue():
-				buf = u.stallDetector.escalate(buf)
-			case offset := <-u.acks:
+				buf = u.stallDetector.probeOrReportLost(buf)
+			case offset := <-u.pendingAck:
 				buf = frame.AppendOffset(buf, frame.Ack, offset)
 			case sig := <-u.follower.Signals:
-				buf = u.follower.pendingSignals.add(buf, sig)
+				buf = u.follower.pendingSignals.recordAndAppend(buf, sig)
 			case size := <-u.follower.Resizes:
 				u.follower.InitialSize = size
 				buf = frame.AppendResize(buf, size.Rows, size.Cols)
@@ -111,11 +111,11 @@ func (u *uplink) appendEndOfInput(buf []byte, sent int64) []byte {
 	return frame.AppendOffset(buf, frame.StdinEOF, sent)
 }
 
-// closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last output and
-// its exit code can still arrive. closeWhenSilent therefore closes the connection only after a single read has been
-// blocked for readTimeout. Time between reads does not count, because writing to the local output can be slow.
-func (u *uplink) closeWhenSilent() {
-	tick := time.NewTicker(readTimeout)
+// closeWhenReadStalls is called after a write to the connection has failed. If the session has ended, its last output and
+// its exit code can still arrive. closeWhenReadStalls therefore closes the connection only after a single read has been
+// blocked for readAfterFailureTimeout. Time between reads does not count, because writing to the local output can be slow.
+func (u *uplink) closeWhenReadStalls() {
+	tick := time.NewTicker(readAfterFailureTimeout)
 	defer tick.Stop()
 
 	for before := int64(0); ; {
@@ -137,10 +137,10 @@ func (u *uplink) closeWhenSilent() {
 func (u *uplink) appendControlFrames(buf []byte) []byte {
 	for {
 		select {
-		case offset := <-u.acks:
+		case offset := <-u.pendingAck:
 			buf = frame.AppendOffset(buf, frame.Ack, offset)
 		case sig := <-u.follower.Signals:
-			buf = u.follower.pendingSignals.add(buf, sig)
+			buf = u.follower.pendingSignals.recordAndAppend(buf, sig)
 		case size := <-u.follower.Resizes:
 			u.follower.InitialSize = size
 			buf = frame.AppendResize(buf, size.Rows, size.Cols)
@@ -150,60 +150,60 @@ func (u *uplink) appendControlFrames(buf []byte) []byte {
 	}
 }
 
-// sendBuffer holds the input that the session host has not acknowledged yet.
-type sendBuffer struct {
+// inputBuffer holds the input that the session host has not acknowledged yet.
+type inputBuffer struct {
 	writerID string // identifies this client after a reconnect
 
-	inheritedBytes int64 // input bytes read by the client process that this one replaces (see Attachment.InputOffset)
+	inheritedInputBytes int64 // input bytes read by the client process that this one replaces (see Attachment.InheritedInputBytes)
 
 	sentOffset atomic.Int64 // the offset up to which the uplink has written
 
-	mu         sync.Mutex
-	window     int   // limits len(buf)
-	skipBytes  int64 // bytes that fill() must drop, because the session host already has them
-	baseOffset int64 // offset of buf[0]
-	buf        []byte
-	backing    []byte // empty; buf moves back to its start when it reaches the end
-	eof        bool
-	stopped    bool
-	changed    chan struct{} // closed and replaced after every change
+	mu          sync.Mutex
+	windowBytes int   // limits len(buf)
+	skipBytes   int64 // bytes that fillFrom() must drop, because the session host already has them
+	baseOffset  int64 // offset of buf[0]
+	unacked     []byte
+	backing     []byte // empty; buf moves back to its start when it reaches the end
+	eof         bool
+	stopped     bool
+	changed     chan struct{} // closed and replaced after every change
 	keyGuard
 }
 
-func newSendBuffer() *sendBuffer {
-	return &sendBuffer{writerID: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
+func newInputBuffer() *inputBuffer {
+	return &inputBuffer{writerID: rand.Text()[:16], windowBytes: frame.Window, changed: make(chan struct{})}
 }
 
-func (b *sendBuffer) notifyChanged() {
+func (b *inputBuffer) notifyChanged() {
 	close(b.changed)
 	b.changed = make(chan struct{})
 }
 
 // setWindow takes the window that a session host has announced, or 0.
-func (b *sendBuffer) setWindow(announced int) {
+func (b *inputBuffer) setWindow(announced int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.window = min(max(announced, frame.Window), frame.MaxWindow)
+	b.windowBytes = min(max(announced, frame.Window), frame.MaxWindow)
 }
 
-// unsentFrames returns the next Stdin frames, or nil, and counts them as sent. The session host drops a duplicate.
-func (b *sendBuffer) unsentFrames() []byte {
+// takeUnsentFrames returns the next Stdin frames, or nil, and counts them as sent. The session host drops a duplicate.
+func (b *inputBuffer) takeUnsentFrames() []byte {
 	sent := b.sentOffset.Load()
 	next := b.unsentFrom(sent, nil)
 	if next.stalled {
 		return nil
 	}
-	b.sentOffset.Store(sent + next.size)
+	b.sentOffset.Store(sent + next.inputBytes)
 	return next.frames
 }
 
-// fill copies r into the buffer. It pauses while a window of input is unacknowledged.
-func (b *sendBuffer) fill(r io.Reader) {
+// fillFrom copies r into the buffer. It pauses while a window of input is unacknowledged.
+func (b *inputBuffer) fillFrom(r io.Reader) {
 	p := make([]byte, frame.MaxData)
 	for {
 		n, err := r.Read(p)
 		b.mu.Lock()
-		for len(b.buf)+n > b.window && !b.stopped {
+		for len(b.unacked)+n > b.windowBytes && !b.stopped {
 			ch := b.changed
 			b.mu.Unlock()
 			<-ch
@@ -219,7 +219,7 @@ func (b *sendBuffer) fill(r io.Reader) {
 		b.skipBytes -= skip
 		input := p[skip:n]
 		if b.keyboard != nil {
-			input = b.admitKeys(input)
+			input = b.filterAndRecordKeys(input)
 		}
 
 		b.queue(input)
@@ -230,8 +230,8 @@ func (b *sendBuffer) fill(r io.Reader) {
 			return
 		}
 
-		if n == len(p) && n < maxBatch {
-			p = make([]byte, maxBatch)
+		if n == len(p) && n < maxInputBatchBytes {
+			p = make([]byte, maxInputBatchBytes)
 		}
 
 		// Yield so that the sending goroutine runs immediately. Otherwise each keystroke is delayed until the
@@ -241,74 +241,74 @@ func (b *sendBuffer) fill(r io.Reader) {
 }
 
 // queue appends input to b.buf, and reuses the space of acknowledged input. The caller holds the mutex.
-func (b *sendBuffer) queue(input []byte) {
-	if size := len(b.buf) + len(input); size > cap(b.buf) {
+func (b *inputBuffer) queue(input []byte) {
+	if size := len(b.unacked) + len(input); size > cap(b.unacked) {
 		if cap(b.backing) < 2*size {
 			b.backing = make([]byte, 0, 3*size)
 		}
-		b.buf = append(b.backing, b.buf...)
+		b.unacked = append(b.backing, b.unacked...)
 	}
-	b.buf = append(b.buf, input...)
+	b.unacked = append(b.unacked, input...)
 }
 
 // unsentInput is the input from some offset on.
 type unsentInput struct {
-	frames  []byte
-	size    int64           // of the input in the frames; at most maxBatch
-	eof     bool            // no input will be added to the buffer
-	stalled bool            // nothing may be sent yet
-	changed <-chan struct{} // closed after the next change
+	frames     []byte
+	inputBytes int64           // of the input in the frames; at most maxInputBatchBytes
+	eof        bool            // no input will be added to the buffer
+	stalled    bool            // nothing may be sent yet
+	changed    <-chan struct{} // closed after the next change
 }
 
 // unsentFrom returns the input that begins at offset. It overwrites buf with the frames.
-func (b *sendBuffer) unsentFrom(offset int64, buf []byte) unsentInput {
+func (b *inputBuffer) unsentFrom(offset int64, buf []byte) unsentInput {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	next := unsentInput{frames: buf[:0], eof: b.eof && !b.isHeld, stalled: b.stalled, changed: b.changed}
+	next := unsentInput{frames: buf[:0], eof: b.eof && !b.isHoldingKeys, stalled: b.stalled, changed: b.changed}
 	at := offset - b.baseOffset
-	if b.isHeld || at < 0 || at >= int64(len(b.buf)) {
+	if b.isHoldingKeys || at < 0 || at >= int64(len(b.unacked)) {
 		return next
 	}
 
-	for data := range slices.Chunk(b.buf[at:min(at+maxBatch, int64(len(b.buf)))], frame.MaxData) {
-		next.frames = frame.AppendData(next.frames, frame.Stdin, offset+next.size, data)
-		next.size += int64(len(data))
+	for data := range slices.Chunk(b.unacked[at:min(at+maxInputBatchBytes, int64(len(b.unacked)))], frame.MaxData) {
+		next.frames = frame.AppendData(next.frames, frame.Stdin, offset+next.inputBytes, data)
+		next.inputBytes += int64(len(data))
 	}
 	return next
 }
 
 // isDiscarded reports whether the input at offset `taken` has already been discarded from the buffer.
-func (b *sendBuffer) isDiscarded(taken int64) bool {
+func (b *inputBuffer) isDiscarded(taken int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return taken < b.baseOffset
 }
 
-func (b *sendBuffer) acknowledge(offset int64) {
+func (b *inputBuffer) acknowledge(offset int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	n := offset - b.baseOffset
-	if n <= 0 || (n > int64(len(b.buf)) && offset > b.inheritedBytes) {
+	if n <= 0 || (n > int64(len(b.unacked)) && offset > b.inheritedInputBytes) {
 		return
 	}
 
-	b.skipBytes += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
-	n = min(n, int64(len(b.buf)))
+	b.skipBytes += max(0, n-int64(len(b.unacked))) // bytes that an earlier process sent and that fillFrom() has yet to read
+	n = min(n, int64(len(b.unacked)))
 	if b.keyboard != nil {
-		b.recentAckedInput = appendRecent(b.recentAckedInput, b.buf[:n])
+		b.recentAckedInput = appendEchoHistory(b.recentAckedInput, b.unacked[:n])
 	}
 
-	b.buf = b.buf[n:]
+	b.unacked = b.unacked[n:]
 	b.baseOffset = offset
-	for len(b.shownAtInput) > 0 && b.shownAtInput[0].inputEnd <= offset {
-		b.shownAtInput = b.shownAtInput[1:]
+	for len(b.typingMarks) > 0 && b.typingMarks[0].inputEndOffset <= offset {
+		b.typingMarks = b.typingMarks[1:]
 	}
 	b.notifyChanged()
 }
 
-func (b *sendBuffer) stop() {
+func (b *inputBuffer) stop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stopped = true

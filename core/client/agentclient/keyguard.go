@@ -20,7 +20,7 @@ import (
 //   - Once a key is discarded, so are the following ones, until the user has seen a notice and the current screen, and has
 //     paused. Ctrl-C and the terminal's own reports are exempt.
 //
-// After a reconnect, the client holds the undelivered keys until the screen is current, and releaseKeys decides on all of
+// After a reconnect, the client holds the undelivered keys until the screen is current, and sendOrDiscardHeldKeys decides on all of
 // them together.
 
 // Keyboard says that Attachment.Stdin is a user's keyboard.
@@ -29,8 +29,8 @@ type Keyboard struct {
 	DiscardTypeahead func() bool
 	// OnDiscardStart is called when the client starts to discard keys, and OnDiscardEnd when it delivers them again.
 	OnDiscardStart, OnDiscardEnd func()
-	// OnRecovered is called when a connection that was reported as lost responds again.
-	OnRecovered func()
+	// OnConnRecovered is called when a connection that was reported as lost responds again.
+	OnConnRecovered func()
 	// OnStalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
 	// this wall-clock time.
 	OnStalled func(until time.Time)
@@ -42,56 +42,56 @@ type Keyboard struct {
 // endedConn holds the wall-clock times of a connection that has ended.
 type endedConn struct {
 	startedAt, silentSince, endedAt time.Time
-	wasAbandoned                    bool // see wire.ConnState
+	wasAbandonedByMux               bool // see wire.ConnState
 }
 
 // wasBriefStall reports whether fleet itself ended the connection, and has a new one after a short silence.
 func (c endedConn) wasBriefStall() bool {
-	return c.wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
+	return c.wasAbandonedByMux && time.Since(c.silentSince) < frame.MaxStall
 }
 
-func (k *Keyboard) noteStall(silentSince time.Time) {
+func (k *Keyboard) notifyStalled(silentSince time.Time) {
 	if k.OnStalled != nil {
 		k.OnStalled(silentSince.Add(frame.MaxStall))
 	}
 }
 
-// queryDisconnectCause is called before and after a reconnect, which can either record the mux's answer or overwrite it.
-func (f *follower) queryDisconnectCause(ctx context.Context, d Dialer) {
-	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandoned {
+// recordIfAbandoned is called before and after a reconnect, which can either record the mux's answer or overwrite it.
+func (f *sessionFollower) recordIfAbandoned(ctx context.Context, d Dialer) {
+	if c := &f.previousConn; f.Keyboard != nil && !c.wasAbandonedByMux {
 		at := ConnStateOf(ctx, d).AbandonedAt
-		c.wasAbandoned = at.After(c.startedAt) && !at.After(c.endedAt)
+		c.wasAbandonedByMux = at.After(c.startedAt) && !at.After(c.endedAt)
 	}
 }
 
 const (
 	// typingPause is how long the user must stop typing, with the notice on a current screen, before keys are delivered again.
 	typingPause = 2 * time.Second
-	// maxEcho is how many bytes of recent input and output are kept to recognize an echo.
-	maxEcho = 1024
+	// echoHistoryBytes is how many bytes of recent input and output are kept to recognize an echo.
+	echoHistoryBytes = 1024
 )
 
-// keyGuard is the part of a sendBuffer that only a keyboard needs. sendBuffer.mu guards it.
+// keyGuard is the part of an inputBuffer that only a keyboard needs. inputBuffer.mu guards it.
 type keyGuard struct {
 	keyboard *Keyboard // nil for other input; never changes
 
-	shownOffset      int64       // the offset after the output on the screen
-	recentOutput     []byte      // the output just before shownOffset
-	recentAckedInput []byte      // the input just before sendBuffer.baseOffset
-	shownAtInput     []inputView // for the unacknowledged keys
+	shownOutputOffset int64        // the offset after the output on the screen
+	recentOutput      []byte       // the output just before shownOutputOffset
+	recentAckedInput  []byte       // the input just before inputBuffer.baseOffset
+	typingMarks       []typingMark // for the unacknowledged keys
 
-	stalled    bool // the current connection is reported as lost
-	isHeld     bool
-	heldFrom   int64 // the offset of the first undelivered key
-	discarding bool
-	pauseTimer *time.Timer // ends the discarding
+	stalled          bool // the current connection is reported as lost
+	isHoldingKeys    bool
+	firstHeldOffset  int64 // the offset of the first undelivered key
+	discarding       bool
+	typingPauseTimer *time.Timer // ends the discarding
 }
 
-// inputView says that the output below shownOffset was on the screen when the input up to inputEnd was typed.
-type inputView struct{ inputEnd, shownOffset int64 }
+// typingMark says that the output below shownOutputOffset was on the screen when the input up to inputEndOffset was typed.
+type typingMark struct{ inputEndOffset, shownOutputOffset int64 }
 
-// holdKeys starts a connection. If the user may have missed output, no key is sent until that output is shown.
-func (f *follower) holdKeys(attached frame.AttachedAnswer) {
+// holdKeysUntilReplayed starts a connection. If the user may have missed output, no key is sent until that output is shown.
+func (f *sessionFollower) holdKeysUntilReplayed(attached frame.AttachedAnswer) {
 	if f.Keyboard == nil {
 		return
 	}
@@ -104,100 +104,100 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer) {
 	if f.hasAttached {
 		f.hadOutage = f.hadOutage || !f.previousConn.wasBriefStall()
 	} else if f.joinsExisting && attached.EndOffset > 0 && f.Keyboard.DiscardTypeahead != nil {
-		f.typedEarly = f.Keyboard.DiscardTypeahead()
+		f.discardedTypeahead = f.Keyboard.DiscardTypeahead()
 	}
 
-	f.isHoldingKeys = f.hasAttached || f.typedEarly
+	f.isHoldingKeys = f.hasAttached || f.discardedTypeahead
 	if f.isHoldingKeys {
 		f.input.holdKeysFrom(attached.StdinOffset)
 	}
-	f.noteShown(f.outputOffset, nil)
+	f.recordShownOutput(f.outputOffset, nil)
 }
 
-// noteShown is called just before the output that ends at an offset is shown. `data` is nil if that output is skipped.
-func (f *follower) noteShown(end int64, data []byte) {
+// recordShownOutput is called just before the output that ends at an offset is shown. `data` is nil if that output is skipped.
+func (f *sessionFollower) recordShownOutput(end int64, data []byte) {
 	if f.Keyboard == nil {
 		return
 	}
-	f.input.noteShown(end, data)
-	if f.isHoldingKeys && end >= f.replayEnd {
-		f.input.releaseKeys(f.typedEarly, f.hadOutage)
+	f.input.recordShownOutput(end, data)
+	if f.isHoldingKeys && end >= f.replayEndOffset {
+		f.input.sendOrDiscardHeldKeys(f.discardedTypeahead, f.hadOutage)
 		f.hadOutage = false
 		f.isHoldingKeys = false
-		f.typedEarly = false
+		f.discardedTypeahead = false
 	}
 }
 
-func (b *sendBuffer) noteShown(end int64, data []byte) {
+func (b *inputBuffer) recordShownOutput(end int64, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if end-int64(len(data)) != b.shownOffset {
+	if end-int64(len(data)) != b.shownOutputOffset {
 		b.recentOutput = nil
 	}
-	b.recentOutput = appendRecent(b.recentOutput, data)
-	b.shownOffset = end
+	b.recentOutput = appendEchoHistory(b.recentOutput, data)
+	b.shownOutputOffset = end
 }
 
-// appendRecent appends data, and keeps the last maxEcho bytes.
-func appendRecent(recent, data []byte) []byte {
-	recent = append(recent, data[max(len(data)-maxEcho, 0):]...)
-	return recent[max(len(recent)-maxEcho, 0):]
+// appendEchoHistory appends data, and keeps the last echoHistoryBytes bytes.
+func appendEchoHistory(recent, data []byte) []byte {
+	recent = append(recent, data[max(len(data)-echoHistoryBytes, 0):]...)
+	return recent[max(len(recent)-echoHistoryBytes, 0):]
 }
 
-// admitKeys returns the part of new input that may be queued. The caller holds the mutex.
-func (b *sendBuffer) admitKeys(input []byte) []byte {
+// filterAndRecordKeys returns the part of new input that may be queued. The caller holds the mutex.
+func (b *inputBuffer) filterAndRecordKeys(input []byte) []byte {
 	if b.discarding {
 		kept := ansi.StripTypedKeys(input)
-		if len(kept) < len(input) && b.pauseTimer != nil {
+		if len(kept) < len(input) && b.typingPauseTimer != nil {
 			b.restartPauseTimer()
 		}
 		input = kept
 	}
 	if len(input) > 0 {
-		b.shownAtInput = append(b.shownAtInput, inputView{b.baseOffset + int64(len(b.buf)+len(input)), b.shownOffset})
+		b.typingMarks = append(b.typingMarks, typingMark{b.baseOffset + int64(len(b.unacked)+len(input)), b.shownOutputOffset})
 	}
 	return input
 }
 
-// shownOffsetAt returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
+// shownOffsetWhenTyped returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
 // The caller holds the mutex.
-func (b *sendBuffer) shownOffsetAt(offset int64) int64 {
-	for _, view := range b.shownAtInput {
-		if view.inputEnd > offset {
-			return view.shownOffset
+func (b *inputBuffer) shownOffsetWhenTyped(offset int64) int64 {
+	for _, view := range b.typingMarks {
+		if view.inputEndOffset > offset {
+			return view.shownOutputOffset
 		}
 	}
-	return b.shownOffset
+	return b.shownOutputOffset
 }
 
-// holdKeysFrom stops sending keys until releaseKeys. Those from an offset on are undelivered.
-func (b *sendBuffer) holdKeysFrom(from int64) {
+// holdKeysFrom stops sending keys until sendOrDiscardHeldKeys. Those from an offset on are undelivered.
+func (b *inputBuffer) holdKeysFrom(from int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.isHeld = b.keyboard != nil
-	b.heldFrom = from
+	b.isHoldingKeys = b.keyboard != nil
+	b.firstHeldOffset = from
 	b.stalled = false
 	b.stopPauseTimer()
 }
 
 // setStalled stops or resumes sending keys on the current connection.
-func (b *sendBuffer) setStalled(stalled bool) {
+func (b *inputBuffer) setStalled(stalled bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stalled = stalled
 	b.notifyChanged()
 }
 
-// noteDroppedKeys is called when the client leaves.
-func (b *sendBuffer) noteDroppedKeys() {
+// reportPendingCtrlC is called when the client leaves.
+func (b *inputBuffer) reportPendingCtrlC() {
 	if b.keyboard == nil || b.keyboard.OnPendingCtrlC == nil {
 		return
 	}
 
 	b.mu.Lock()
-	sent := min(max(b.sentOffset.Load()-b.baseOffset, 0), int64(len(b.buf)))
-	isWaiting := ansi.HasKey(b.buf[sent:], ansi.ControlKey('c'))
-	wasSent := ansi.HasKey(b.buf[:sent], ansi.ControlKey('c'))
+	sent := min(max(b.sentOffset.Load()-b.baseOffset, 0), int64(len(b.unacked)))
+	isWaiting := ansi.HasKey(b.unacked[sent:], ansi.ControlKey('c'))
+	wasSent := ansi.HasKey(b.unacked[:sent], ansi.ControlKey('c'))
 	isPending := isWaiting || (wasSent && b.stalled)
 	b.mu.Unlock()
 
@@ -206,26 +206,26 @@ func (b *sendBuffer) noteDroppedKeys() {
 	}
 }
 
-func (b *sendBuffer) stopPauseTimer() {
-	if b.pauseTimer != nil {
-		b.pauseTimer.Stop()
-		b.pauseTimer = nil
+func (b *inputBuffer) stopPauseTimer() {
+	if b.typingPauseTimer != nil {
+		b.typingPauseTimer.Stop()
+		b.typingPauseTimer = nil
 	}
 }
 
-// releaseKeys ends a hold, once the screen is current. It sends all held keys or none. `hasGap` says that earlier keys are
+// sendOrDiscardHeldKeys ends a hold, once the screen is current. It sends all held keys or none. `hasGap` says that earlier keys are
 // already discarded.
-func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
+func (b *inputBuffer) sendOrDiscardHeldKeys(hasGap, hadOutage bool) {
 	b.mu.Lock()
-	delivered := int(min(max(b.heldFrom-b.baseOffset, 0), int64(len(b.buf))))
+	delivered := int(min(max(b.firstHeldOffset-b.baseOffset, 0), int64(len(b.unacked))))
 	if hasGap || (hadOutage && !b.missedOnlyEcho(delivered)) {
-		kept := append(b.buf[:delivered:delivered], ansi.StripTypedKeys(b.buf[delivered:])...)
-		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
-		b.buf = kept
+		kept := append(b.unacked[:delivered:delivered], ansi.StripTypedKeys(b.unacked[delivered:])...)
+		b.discarding = b.discarding || hasGap || len(kept) < len(b.unacked)
+		b.unacked = kept
 	}
 
-	b.shownAtInput = []inputView{{b.baseOffset + int64(len(b.buf)), b.shownOffset}}
-	b.isHeld = false
+	b.typingMarks = []typingMark{{b.baseOffset + int64(len(b.unacked)), b.shownOutputOffset}}
+	b.isHoldingKeys = false
 	discarding := b.discarding
 
 	b.notifyChanged()
@@ -233,7 +233,7 @@ func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
 
 	if discarding {
 		b.keyboard.OnDiscardStart() // again after each reconnect, whose messages replace the notice
-		b.awaitTypingPause()
+		b.startTypingPauseTimer()
 	}
 }
 
@@ -243,31 +243,31 @@ var echoNormalizer = strings.NewReplacer(" \r", "", "\r", "", "\n", "", "\b \b",
 
 // missedOnlyEcho reports whether the output since the first held key only repeats the keys before it. The first `delivered`
 // bytes of the buffer are not held. The caller holds the mutex.
-func (b *sendBuffer) missedOnlyEcho(delivered int) bool {
-	start := int64(len(b.recentOutput)) - (b.shownOffset - b.shownOffsetAt(b.heldFrom))
+func (b *inputBuffer) missedOnlyEcho(delivered int) bool {
+	start := int64(len(b.recentOutput)) - (b.shownOutputOffset - b.shownOffsetWhenTyped(b.firstHeldOffset))
 	if start < 0 {
 		return false
 	}
-	keys := string(b.recentAckedInput) + string(b.buf[:delivered])
+	keys := string(b.recentAckedInput) + string(b.unacked[:delivered])
 	return strings.HasSuffix(echoNormalizer.Replace(keys), echoNormalizer.Replace(string(b.recentOutput[start:])))
 }
 
-// awaitTypingPause ends the discarding once the user has paused, unless a new hold begins first.
-func (b *sendBuffer) awaitTypingPause() {
+// startTypingPauseTimer ends the discarding once the user has paused, unless a new hold begins first.
+func (b *inputBuffer) startTypingPauseTimer() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.isHeld && !b.stopped {
+	if !b.isHoldingKeys && !b.stopped {
 		b.restartPauseTimer()
 	}
 }
 
 // restartPauseTimer replaces the timer, because the old one may have fired and be waiting for the mutex, which the caller holds.
-func (b *sendBuffer) restartPauseTimer() {
+func (b *inputBuffer) restartPauseTimer() {
 	b.stopPauseTimer()
 	var pause *time.Timer
 	pause = time.AfterFunc(typingPause, func() {
 		b.mu.Lock()
-		isCurrent := b.pauseTimer == pause
+		isCurrent := b.typingPauseTimer == pause
 		if isCurrent {
 			b.discarding = false
 			b.stopPauseTimer()
@@ -278,5 +278,5 @@ func (b *sendBuffer) restartPauseTimer() {
 		}
 	})
 
-	b.pauseTimer = pause
+	b.typingPauseTimer = pause
 }

@@ -24,7 +24,7 @@ func TestCopyWidensOnlyWhileWindowsLimitIt(t *testing.T) {
 					meter.WrapProgress(nil)(0, int64(written))
 				}
 			}()
-			if got := meter.awaitFullWindows(ctx, c.connections, rtt); got != c.want {
+			if got := meter.awaitWindowSaturation(ctx, c.connections, rtt); got != c.want {
 				t.Errorf("%+v: got %t", c, got)
 			}
 		})

@@ -16,31 +16,31 @@ import (
 
 // Logs writes the last n lines of the agent's log to w.
 func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
-	resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?n="+strconv.Itoa(n), nil, upgradeTo{})
+	resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?n="+strconv.Itoa(n), nil, upgradeRequest{})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
-	size, err := io.Copy(w, io.LimitReader(withIdleTimeout(resp.Body), maxLog))
+	size, err := io.Copy(w, io.LimitReader(withIdleTimeout(resp.Body), maxLogBytes))
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
 		return endedEarlyError("log", err)
-	case size == maxLog:
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent sent more than %d bytes of its log", maxLog)
+	case size == maxLogBytes:
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent sent more than %d bytes of its log", maxLogBytes)
 	}
 
 	return nil
 }
 
-// maxLog is the maximum number of bytes that Logs reads. A genuine agent log is always smaller.
-const maxLog = 64 << 20
+// maxLogBytes is the maximum number of bytes that Logs reads. A genuine agent log is always smaller.
+const maxLogBytes = 64 << 20
 
 // FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context ends or
 // w fails. If the connection is lost, for example because the agent restarts, it reconnects and continues
-// after the last byte that it received. It reports each reconnect through notice(), and warns that lines
+// after the last byte that it received. It reports each reconnect through notifyUser(), and warns that lines
 // may be missing if the agent cannot find the position in its log.
 func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w io.Writer) error {
 	p := &reconnectLoop{onNotice: notice}
@@ -52,7 +52,7 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 			q.Set("after", string(seen.tail))
 		}
 
-		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, upgradeTo{})
+		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, upgradeRequest{})
 		if err != nil {
 			return false, finalIfRefused(err)
 		}
@@ -68,7 +68,7 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 		came, err := io.Copy(out, resp.Body)
 		switch {
 		case out.err != nil:
-			return true, &finalError{out.err}
+			return true, &nonRetryableError{out.err}
 		case err == nil:
 			err = errHungUp
 		}
@@ -98,9 +98,9 @@ func (l *tailWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WatchSessions requests the list of the machine's sessions at regular intervals, and calls onEvent() with the
-// list. It returns when the context ends or onEvent() fails. If the connection is lost, it reconnects, and
-// reports that through notice().
+// WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
+// list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
+// reports that through notifyUser().
 func (c *Client) WatchSessions(ctx context.Context, interval time.Duration, notice func(string), each func(*wire.Sessions) error) error {
 	p := &reconnectLoop{onNotice: notice}
 	return p.run(ctx, func() (useful bool, err error) {
@@ -113,7 +113,7 @@ func (c *Client) WatchSessions(ctx context.Context, interval time.Duration, noti
 			p.markConnected()
 			useful = true
 			if err := each(list); err != nil {
-				return true, &finalError{err}
+				return true, &nonRetryableError{err}
 			}
 
 			select {

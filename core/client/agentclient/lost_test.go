@@ -14,7 +14,7 @@ func TestRefusedClientDoesNotClaimThatSessionRuns(t *testing.T) {
 		fault.New(fault.Refused, wire.CodeRelayEnded, "the key was removed"): "may have ended",
 		fault.New(fault.NeedPerson, wire.CodeLoginRequired, "logged out"):    "may have ended",
 	} {
-		if hint := fault.Of(new(follower).connectionLostError("s_a", cause)).Hint; !strings.Contains(hint, want) {
+		if hint := fault.Of(new(sessionFollower).connectionLostError("s_a", cause)).Hint; !strings.Contains(hint, want) {
 			t.Errorf("%v: got %q, want %q", cause, hint, want)
 		}
 	}

@@ -15,30 +15,30 @@ import (
 // old to support wire.HeaderPrepare.
 const prepareResponseTimeout = 3 * time.Second
 
-type prepareKey struct{}
+type prepareOutputKey struct{}
 
-// prepareFollower receives the output of a prepare script.
-type prepareFollower struct {
+// prepareOutputSink receives the output of a prepare script.
+type prepareOutputSink struct {
 	out           io.Writer
 	onUnsupported func()
 }
 
-// FollowPrepare returns a context that makes Run and Create copy the output of the workspace's prepare script
-// to "out". Both methods call onUnsupported() once if the agent seems too old to send that output.
-func FollowPrepare(ctx context.Context, out io.Writer, silent func()) context.Context {
-	return context.WithValue(ctx, prepareKey{}, &prepareFollower{out, sync.OnceFunc(silent)})
+// WithPrepareOutput returns a context that makes Run and CreateSession copy the output of the workspace's prepare script
+// to "out". Both methods call silent() once if the agent seems too old to send that output.
+func WithPrepareOutput(ctx context.Context, out io.Writer, silent func()) context.Context {
+	return context.WithValue(ctx, prepareOutputKey{}, &prepareOutputSink{out, sync.OnceFunc(silent)})
 }
 
-// prepareFollowerOf returns the follower for a request, or nil.
-func prepareFollowerOf(ctx context.Context, path string) *prepareFollower {
-	if f, ok := ctx.Value(prepareKey{}).(*prepareFollower); ok && path == wire.PathSessions {
+// prepareOutputSinkOf returns the sink for a request, or nil.
+func prepareOutputSinkOf(ctx context.Context, path string) *prepareOutputSink {
+	if f, ok := ctx.Value(prepareOutputKey{}).(*prepareOutputSink); ok && path == wire.PathSessions {
 		return f
 	}
 	return nil
 }
 
-// header returns the HTTP header line that requests the script's output.
-func (f *prepareFollower) header() string {
+// requestHeaderLine returns the HTTP header line that requests the script's output.
+func (f *prepareOutputSink) requestHeaderLine() string {
 	if f == nil {
 		return ""
 	}
@@ -47,7 +47,7 @@ func (f *prepareFollower) header() string {
 
 // awaitFinalResponse calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
 // output, which is copied to f.out.
-func (f *prepareFollower) awaitFinalResponse(next func() (*http.Response, error)) (*http.Response, error) {
+func (f *prepareOutputSink) awaitFinalResponse(next func() (*http.Response, error)) (*http.Response, error) {
 	if f == nil {
 		return next()
 	}

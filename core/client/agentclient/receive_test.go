@@ -21,13 +21,13 @@ func TestPipeGetsNothingAfterGap(t *testing.T) { // R34
 	frames = frame.AppendData(frames, frame.Stdout, 10, []byte("after"))
 	var out strings.Builder
 	var host recordedHost
-	f := newFollower(Attachment{Stdout: &out, FailOnGap: true}, 0)
+	f := newFollower(Attachment{Stdout: &out, FailOnOutputGap: true}, 0)
 
 	_, _, err := new(Client).follow(t.Context(), &Stream{rw: &host, Reader: frame.NewReader(bytes.NewReader(frames))}, "s_1", f)
 	if fault.CodeOf(err) != "output_missing" || out.String() != "before" {
 		t.Errorf("got %q, %v", &out, err)
 	}
-	if !bytes.HasSuffix(host.Bytes(), appendLeave(nil)) {
+	if !bytes.HasSuffix(host.Bytes(), appendLeaveFrame(nil)) {
 		t.Error("the session still waits for the client")
 	}
 }

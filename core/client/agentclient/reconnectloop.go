@@ -33,13 +33,13 @@ func (p *reconnectLoop) markConnected() {
 }
 
 // run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
-// The loop ends when ctx is done, when once() returns a finalError, when the login is refused, or when reconnecting
+// The loop ends when ctx is done, when once() returns a nonRetryableError, when the login is refused, or when reconnecting
 // times out. A failure of the very first connection is not retried.
 func (p *reconnectLoop) run(ctx context.Context, once func() (useful bool, err error)) error {
 	back := newRedialBackoff(p.reconnectTimeout)
 	for {
 		useful, err := once()
-		var final *finalError
+		var final *nonRetryableError
 		switch {
 		case errors.As(err, &final):
 			return final.err
@@ -67,11 +67,11 @@ func (p *reconnectLoop) run(ctx context.Context, once func() (useful bool, err e
 	}
 }
 
-// finalIfRefused wraps an error response from the agent in finalError, so that the request is not retried. It
+// finalIfRefused wraps an error response from the agent in nonRetryableError, so that the request is not retried. It
 // returns other errors unchanged.
 func finalIfRefused(err error) error {
 	if errors.As(err, new(*Error)) {
-		return &finalError{err}
+		return &nonRetryableError{err}
 	}
 	return err
 }

@@ -34,7 +34,7 @@ func TestRefusedLoginIsNotRepeated(t *testing.T) {
 		call   func(ctx context.Context, client *Client) error
 	}{
 		"start of a command": {"", func(ctx context.Context, client *Client) error {
-			_, _, err := client.Run(ctx, wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
+			_, _, err := client.RunSession(ctx, wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 			return err
 		}},
 		"running command": {upgraded + wire.HeaderFirst + ": 0\r\n\r\n", func(ctx context.Context, client *Client) error {
@@ -45,7 +45,7 @@ func TestRefusedLoginIsNotRepeated(t *testing.T) {
 			return client.FollowLogs(ctx, 1, nil, io.Discard)
 		}},
 		"file": {"", func(ctx context.Context, client *Client) error {
-			_, err := client.Read(ctx, "/file", 0, -1, io.Discard)
+			_, err := client.ReadFile(ctx, "/file", 0, -1, io.Discard)
 			return err
 		}},
 	} {

@@ -15,9 +15,9 @@ import (
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
 // have too many dialects to list their queries, so replay keeps only the strings that isSafeControlString accepts.
 type replayFilter struct {
-	partialSequence []byte   // the incomplete escape sequence read so far, if any
-	deferredModes   []string // the entries of reportingModes that the replayed output has enabled
-	hasScrollRegion bool     // the replayed output has set a scrolling region
+	partialSequence        []byte   // the incomplete escape sequence read so far, if any
+	deferredReportingModes []string // the entries of reportingModes that the replayed output has enabled
+	hasScrollRegion        bool     // the replayed output has set a scrolling region
 }
 
 const (
@@ -27,8 +27,8 @@ const (
 	substitute = 0x1a
 	escape     = 0x1b
 
-	// maxSequence is the maximum length of an escape sequence, in bytes. replayFilter removes longer ones.
-	maxSequence = 4096
+	// maxSequenceBytes is the maximum length of an escape sequence, in bytes. replayFilter removes longer ones.
+	maxSequenceBytes = 4096
 )
 
 // reportingModes are the DEC private modes that make a terminal report its focus, color scheme or size.
@@ -47,7 +47,7 @@ func (r *replayFilter) filter(p []byte) []byte {
 
 // finish finishes the replay. It returns the bytes to write before live output begins.
 func (r *replayFilter) finish() (out []byte) {
-	for _, mode := range r.deferredModes {
+	for _, mode := range r.deferredReportingModes {
 		out = append(out, "\x1b[?"+mode+"h"...)
 	}
 	return append(out, r.partialSequence...)
@@ -59,7 +59,7 @@ func (r *replayFilter) filterByte(out []byte, b byte) []byte {
 	switch {
 	case b == enquiry:
 	case b == escape, b == cancelByte, b == substitute, b == bell && inString:
-		if inString && len(r.partialSequence) < maxSequence && isSafeControlString(string(r.partialSequence[1:])) {
+		if inString && len(r.partialSequence) < maxSequenceBytes && isSafeControlString(string(r.partialSequence[1:])) {
 			out = append(append(out, r.partialSequence...), bell)
 		}
 		if r.partialSequence = r.partialSequence[:0]; b == escape {
@@ -68,14 +68,14 @@ func (r *replayFilter) filterByte(out []byte, b byte) []byte {
 	case len(r.partialSequence) == 0, b < ' ' && !inString: // terminals execute control characters even inside an escape sequence
 		out = append(out, b)
 	default:
-		if len(r.partialSequence) < maxSequence {
+		if len(r.partialSequence) < maxSequenceBytes {
 			r.partialSequence = append(r.partialSequence, b)
 		}
 		introducer := len(r.partialSequence) == 2 && strings.IndexByte("[]P_^X", b) >= 0
 		if inString || introducer || b < '0' || (r.partialSequence[1] == '[' && b < '@') {
 			break
 		}
-		if len(r.partialSequence) < maxSequence && b <= '~' {
+		if len(r.partialSequence) < maxSequenceBytes && b <= '~' {
 			out = append(out, r.filterSequence(r.partialSequence)...)
 		}
 		r.partialSequence = r.partialSequence[:0]
@@ -109,9 +109,9 @@ func (r *replayFilter) filterSequence(s []byte) []byte {
 	case "?h", "?l":
 		var others []string
 		for mode := range strings.SplitSeq(string(s[3:len(s)-1]), ";") {
-			r.deferredModes = slices.DeleteFunc(r.deferredModes, func(m string) bool { return m == mode })
+			r.deferredReportingModes = slices.DeleteFunc(r.deferredReportingModes, func(m string) bool { return m == mode })
 			if function == "?h" && slices.Contains(reportingModes, mode) {
-				r.deferredModes = append(r.deferredModes, mode)
+				r.deferredReportingModes = append(r.deferredReportingModes, mode)
 			} else {
 				others = append(others, mode)
 			}
@@ -140,19 +140,19 @@ func isSafeControlString(s string) bool {
 
 // withoutQueries removes terminal queries from data, which begins at the offset f.outputOffset. It filters only
 // output that existed when the client attached.
-func (f *follower) withoutQueries(data []byte) []byte {
-	if f.replay == nil {
+func (f *sessionFollower) withoutQueries(data []byte) []byte {
+	if f.queryFilter == nil {
 		return data
 	}
 
-	old := max(0, min(int64(len(data)), f.replayEnd-f.outputOffset))
-	out := f.replay.filter(data[:old])
-	if f.outputOffset+old >= f.replayEnd {
-		if f.replay.hasScrollRegion && f.joinsExisting && !f.reconnected && f.OnOutputSkipped != nil { // the region was meant for another window
+	old := max(0, min(int64(len(data)), f.replayEndOffset-f.outputOffset))
+	out := f.queryFilter.filter(data[:old])
+	if f.outputOffset+old >= f.replayEndOffset {
+		if f.queryFilter.hasScrollRegion && f.joinsExisting && !f.reconnected && f.OnOutputSkipped != nil { // the region was meant for another window
 			out = append(out, ansi.ResetMargins...)
 		}
-		out = append(append(out, f.replay.finish()...), data[old:]...)
-		f.replay = nil
+		out = append(append(out, f.queryFilter.finish()...), data[old:]...)
+		f.queryFilter = nil
 	}
 
 	return out

@@ -18,7 +18,7 @@ var replays = []struct{ name, old, want string }{
 	{"focus reports that began before the connection was lost", "\x1b[?1004l", "\x1b[?1004l"},
 	{"focus reports that go on", "\x1b[?1004hx", "x\x1b[?1004h"},
 	{"a query inside a broken sequence", "\x1b[6\x1b[cn", "n"},
-	{"a long string", "\x1b]0;" + strings.Repeat("x", maxSequence) + "\ay", "y"},
+	{"a long string", "\x1b]0;" + strings.Repeat("x", maxSequenceBytes) + "\ay", "y"},
 	{"a sequence that new output completes", "\x1b[3", "\x1b[3"},
 }
 
@@ -26,7 +26,7 @@ func TestOldOutputAsksTheTerminalNothing(t *testing.T) {
 	const live = "1m\x1b[6n"
 	for _, c := range replays {
 		for _, piece := range []int{1, 3, 1 << 20} {
-			f := &follower{replay: &replayFilter{}, replayEnd: int64(len(c.old))}
+			f := &sessionFollower{queryFilter: &replayFilter{}, replayEndOffset: int64(len(c.old))}
 			var got []byte
 			for rest := []byte(c.old + live); len(rest) > 0; {
 				n := min(piece, len(rest))
@@ -48,7 +48,7 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(t *testing.T, old []byte) {
 		var first, second replayFilter
 		once := first.filter(old)
-		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.partialSequence) > maxSequence {
+		if twice := second.filter(once); !bytes.Equal(once, twice) || len(first.partialSequence) > maxSequenceBytes {
 			t.Errorf("%q became %q and then %q", old, once, twice)
 		}
 	})

@@ -18,29 +18,29 @@ import (
 // ErrReverseUnsupported means that agentd is too old for reverse forwards.
 var ErrReverseUnsupported = errors.New("the machine's agent is too old to support reverse forwarding")
 
-// Listener is a port or socket on a machine. Connections to it are forwarded to this client.
-type Listener struct {
+// RemoteListener is a port or socket on a machine. Connections to it are forwarded to this client.
+type RemoteListener struct {
 	// Address is the listening address, as reported by the machine.
 	Address string
 
-	client      *Client
-	path        string
-	initialConn net.Conn
+	client             *Client
+	urlPath            string
+	initialControlConn net.Conn
 }
 
 // Listen opens a listener on the machine, at a loopback address with a port or at the path of a UNIX
 // socket. The caller must call Serve, which closes the listener when it returns.
-func (c *Client) Listen(ctx context.Context, address string) (l *Listener, err error) {
-	l = &Listener{client: c, path: wire.PathReverse + "/" + rand.Text()}
-	if l.initialConn, l.Address, err = l.open(ctx, address); err != nil {
+func (c *Client) Listen(ctx context.Context, address string) (l *RemoteListener, err error) {
+	l = &RemoteListener{client: c, urlPath: wire.PathReverse + "/" + rand.Text()}
+	if l.initialControlConn, l.Address, err = l.dialControlConn(ctx, address); err != nil {
 		return nil, err
 	}
 	return l, nil
 }
 
-func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
-	conn, header, err := l.client.dialUpgrade(ctx, l.path+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
-	if isMissing(err) {
+func (l *RemoteListener) dialControlConn(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
+	conn, header, err := l.client.dialUpgrade(ctx, l.urlPath+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
+	if isNotFound(err) {
 		err = ErrReverseUnsupported
 	}
 	chosen, _ = url.PathUnescape(header.Get(wire.HeaderListen))
@@ -48,29 +48,29 @@ func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen
 }
 
 // Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
-// a lost connection, Serve listens again at the same address, and tells the person through notice().
-func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
-	p := reconnectLoop{reconnectTimeout: Forever, onNotice: notice}
+// a lost connection, Serve listens again at the same address, and tells the person through notifyUser().
+func (l *RemoteListener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
+	p := reconnectLoop{reconnectTimeout: ReconnectForever, onNotice: notice}
 	return p.run(ctx, func() (_ bool, err error) {
-		conn := l.initialConn
-		if l.initialConn = nil; conn == nil {
-			conn, _, err = l.open(ctx, l.Address)
+		conn := l.initialControlConn
+		if l.initialControlConn = nil; conn == nil {
+			conn, _, err = l.dialControlConn(ctx, l.Address)
 		}
 		if err != nil {
 			if errors.Is(err, ErrReverseUnsupported) || fault.Of(err).ExitStatus == fault.HostKey {
-				return false, &finalError{err}
+				return false, &nonRetryableError{err}
 			}
 			return false, finalIfRefused(err)
 		}
 
 		p.markConnected()
-		return false, awaitArrivals(ctx, conn, arrived)
+		return false, watchIncomingConns(ctx, conn, arrived)
 	})
 }
 
-// awaitArrivals calls arrived() for each incoming connection that the agent announces on conn (see
+// watchIncomingConns calls arrived() for each incoming connection that the agent announces on conn (see
 // wire.UpgradeReverse). It returns when conn fails or ctx is done.
-func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
+func watchIncomingConns(ctx context.Context, conn net.Conn, arrived func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -101,14 +101,14 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 
 // Accept returns one connection that is already waiting at the listener. Canceling ctx does not close the
 // returned connection.
-func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
-	conn, _, err := l.client.dialUpgrade(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
+func (l *RemoteListener) Accept(ctx context.Context) (net.Conn, error) {
+	conn, _, err := l.client.dialUpgrade(ctx, l.urlPath+wire.PathAccept, wire.UpgradeForward)
 	return conn, err
 }
 
 // dialUpgrade sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
 func (c *Client) dialUpgrade(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
-	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, upgradeTo{protocol: protocol})
+	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, upgradeRequest{protocol: protocol})
 	if err != nil {
 		return nil, nil, err
 	}

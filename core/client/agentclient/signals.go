@@ -24,16 +24,16 @@ type pendingSignals struct {
 	names []string
 }
 
-// add records a signal, and appends its frames to buf.
-func (p *pendingSignals) add(buf []byte, name string) []byte {
+// recordAndAppend records a signal, and appends its frames to buf.
+func (p *pendingSignals) recordAndAppend(buf []byte, name string) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.names = append(p.names, name)
 	return appendSignal(buf, name)
 }
 
-// confirm removes the oldest signal.
-func (p *pendingSignals) confirm() {
+// confirmOldest removes the oldest signal.
+func (p *pendingSignals) confirmOldest() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.names) > 0 {
@@ -59,7 +59,7 @@ func appendSignal(buf []byte, name string) []byte {
 // reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
 // queued for the remote command and cancels the context only after signalTimeout. The caller must call
 // finish() after the attempt. It stops signal handling and reports whether a signal canceled the context.
-func (f *follower) interruptibleContext(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, finish func() bool) {
+func (f *sessionFollower) interruptibleContext(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, finish func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() { // this goroutine ends when finish() is called
@@ -79,14 +79,14 @@ func (f *follower) interruptibleContext(ctx context.Context, onItsWay <-chan str
 }
 
 // awaitInterrupt reports whether a signal interrupts the client before "done" is closed.
-func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
+func (f *sessionFollower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 	for {
 		var late <-chan time.Time
 		if f.pendingSignals.frames() != nil {
-			if f.signalDeadline.IsZero() {
-				f.signalDeadline = time.Now().Add(signalTimeout)
+			if f.signalReconnectDeadline.IsZero() {
+				f.signalReconnectDeadline = time.Now().Add(signalTimeout)
 			}
-			late = time.After(time.Until(f.signalDeadline))
+			late = time.After(time.Until(f.signalReconnectDeadline))
 		}
 
 		select {
@@ -97,7 +97,7 @@ func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 		case sig := <-f.Signals:
 			select {
 			case <-onItsWay:
-				f.pendingSignals.add(nil, sig)
+				f.pendingSignals.recordAndAppend(nil, sig)
 			default:
 				return true
 			}

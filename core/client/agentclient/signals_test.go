@@ -55,7 +55,7 @@ func TestSilentAgentEndsRequests(t *testing.T) {
 		})
 
 		start := time.Now()
-		_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Signals: signals})
+		_, _, err := c.RunSession(t.Context(), wire.SessionRequest{}, Attachment{Signals: signals})
 		if !errors.Is(err, ErrStartUnknown) || time.Since(start) != signalTimeout {
 			t.Errorf("with a signal: %v after %v", err, time.Since(start))
 		}

@@ -17,8 +17,8 @@ import (
 // keys, or load a library on the person's computer. The request that tells the ssh-agent the destination host is
 // blocked too, so a machine cannot use a key that is restricted to certain destinations.
 const (
-	sshAgentList = 11
-	sshAgentSign = 13
+	sshAgentListRequest = 11
+	sshAgentSignRequest = 13
 )
 
 // sshAgentTimeout is the timeout for one ssh-agent request. The person may have to confirm the request or
@@ -33,10 +33,10 @@ var ErrSSHAgentUnsupported = errors.New("the machine's agent is too old to forwa
 // if the connection is lost.
 func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remote string, stop func(), err error) {
 	open := func(ctx context.Context) (*http.Response, error) {
-		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, upgradeTo{protocol: wire.UpgradeSSHAgent})
+		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, upgradeRequest{protocol: wire.UpgradeSSHAgent})
 	}
 	resp, err := open(ctx)
-	if isMissing(err) {
+	if isNotFound(err) {
 		err = ErrSSHAgentUnsupported
 	}
 	if err != nil {
@@ -49,23 +49,23 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 
 	go func() {
 		defer close(ended)
-		answerRequests(ctx, resp.Body, local)
-		p := reconnectLoop{hasConnected: true, reconnectTimeout: Forever}
+		serveSSHAgentRequests(ctx, resp.Body, local)
+		p := reconnectLoop{hasConnected: true, reconnectTimeout: ReconnectForever}
 		p.run(ctx, func() (bool, error) { // no notice here, because the session's stream already reports a lost connection
 			resp, err := open(ctx)
 			if err != nil {
 				return false, err
 			}
 			p.markConnected()
-			return false, answerRequests(ctx, resp.Body, local)
+			return false, serveSSHAgentRequests(ctx, resp.Body, local)
 		})
 	}()
 
 	return remote, func() { cancel(); <-ended }, nil
 }
 
-// answerRequests answers the machine's requests until the stream or the context ends.
-func answerRequests(ctx context.Context, stream io.ReadCloser, local string) error {
+// serveSSHAgentRequests answers the machine's requests until the stream or the context ends.
+func serveSSHAgentRequests(ctx context.Context, stream io.ReadCloser, local string) error {
 	machine, ok := stream.(io.ReadWriter)
 	defer stream.Close()
 
@@ -99,7 +99,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 // or cannot be delivered, it returns a failure message.
 func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	refusal := []byte(wire.SSHAgentFailure)
-	if kind := request[4]; (kind != sshAgentList && kind != sshAgentSign) || isFleetSignRequest(request) {
+	if kind := request[4]; (kind != sshAgentListRequest && kind != sshAgentSignRequest) || isFleetSignRequest(request) {
 		return refusal
 	}
 

@@ -7,9 +7,9 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 )
 
-// orTooOld replaces an agent's refusal that ends with `unknown` by an error that names the feature. It returns
+// explainIfTooOld replaces an agent's refusal that ends with `unknown` by an error that names the feature. It returns
 // other errors unchanged.
-func orTooOld(err error, unknown compat.RefusalSuffix, feature string) error {
+func explainIfTooOld(err error, unknown compat.RefusalSuffix, feature string) error {
 	refused := new(Error)
 	if !errors.As(err, &refused) || !unknown.Matches(refused.Detail.Message) {
 		return err

@@ -17,12 +17,12 @@ func TestRefusalOfAReleasedAgentSaysItIsTooOld(t *testing.T) {
 	}{
 		{"a copy's op is send, receive or lane", compat.UnknownTreeOp, tooold.CodeAgent},
 		{"op must be send, receive or lane", compat.UnknownTreeOp, tooold.CodeAgent},
-		{"on_conflict is replace, merge-json or fail", compat.UnknownConflict, tooold.CodeAgent},
+		{"on_conflict is replace, merge-json or fail", compat.UnknownConflictMode, tooold.CodeAgent},
 		{"no such path", compat.UnknownPath, tooold.CodeAgent},
-		{"mode must be octal, for example 0644", compat.UnknownConflict, wire.CodeBadRequest},
+		{"mode must be octal, for example 0644", compat.UnknownConflictMode, wire.CodeBadRequest},
 	} {
 		refused := ErrorFromDetail(wire.ErrorDetail{Code: wire.CodeBadRequest, Message: c.message})
-		if got := fault.Of(orTooOld(refused, c.unknown, "--in-place")).Code; got != c.want {
+		if got := fault.Of(explainIfTooOld(refused, c.unknown, "--in-place")).Code; got != c.want {
 			t.Errorf("%s: got %s, want %s", c.message, got, c.want)
 		}
 	}

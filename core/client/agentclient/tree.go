@@ -13,26 +13,26 @@ import (
 	"fleet.example/fleet/core/system/socket"
 )
 
-// TreeAnswer is the agent's answer to a wire.TreeRequest.
-type TreeAnswer struct {
+// TreeCopyAnswer is the agent's answer to a wire.TreeRequest.
+type TreeCopyAnswer struct {
 	Placement         string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
 	ChecksumAlgorithm string // the agent's checksum algorithm, as in wire.TreeRequest
 	Resumes           bool   // the request has asked to resume, and the agent supports that
-	// Skips, Compresses, Paces and Revises mean that the agent accepted the request's Skip, Compress, Pace and Revise.
-	Skips, Compresses, Paces, Revises bool
+	// SkipsExisting, Compresses, UsesPacing and AcceptsRevisions mean that the agent accepted the request's matching options.
+	SkipsExisting, Compresses, UsesPacing, AcceptsRevisions bool
 
 	DestinationExists bool // a receiving agent's destination exists
-	Samples           bool // see wire.HeaderTreeSamples
+	AcceptsSamples    bool // see wire.HeaderTreeSamples
 	Lookahead         int  // at most the request's; 0 from an older agent
 }
 
 // OpenTreeCopy opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
 // close the returned connection.
-func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
-	var a TreeAnswer
-	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeTo{protocol: wire.UpgradeTree})
+func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeCopyAnswer, error) {
+	var a TreeCopyAnswer
+	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeRequest{protocol: wire.UpgradeTree})
 	if err != nil {
-		return nil, a, orTooOld(err, compat.UnknownTreeOp, "--in-place")
+		return nil, a, explainIfTooOld(err, compat.UnknownTreeOp, "--in-place")
 	}
 
 	conn, ok := resp.Body.(net.Conn)
@@ -47,11 +47,11 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 
 	a.Placement, a.ChecksumAlgorithm = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
-	a.Skips = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
+	a.SkipsExisting = req.SkipExisting && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
-	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
-	a.Revises = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
-	a.Samples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
+	a.UsesPacing = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
+	a.AcceptsRevisions = req.AllowRevise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
+	a.AcceptsSamples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.DestinationExists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
 		a.Lookahead = min(n, req.Lookahead)
@@ -60,10 +60,10 @@ func (c *Client) OpenTreeCopy(ctx context.Context, req wire.TreeRequest) (net.Co
 	return conn, a, nil
 }
 
-// Checkpoint ends the agent's attempt to receive a group, and returns its last checkpoint, which can be empty.
-func (c *Client) Checkpoint(ctx context.Context, id string) (filecopy.Checkpoint, error) {
+// EndCopyAndCheckpoint ends the agent's attempt to receive a group, and returns its last checkpoint, which can be empty.
+func (c *Client) EndCopyAndCheckpoint(ctx context.Context, id string) (filecopy.Checkpoint, error) {
 	req := wire.TreeRequest{Op: wire.TreeCheckpoint, ID: id}
-	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeTo{protocol: wire.UpgradeTree})
+	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeRequest{protocol: wire.UpgradeTree})
 	if err != nil {
 		return filecopy.Checkpoint{}, err
 	}

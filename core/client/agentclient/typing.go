@@ -26,10 +26,10 @@ const (
 // keysWaitNotice is part of each notice about a stall.
 const keysWaitNotice = "keys are waiting"
 
-type keyState int
+type keystrokeState int
 
 const (
-	keyAnswered keyState = iota
+	keyAnswered keystrokeState = iota
 	keyUnanswered
 	keyProbed
 	keyLost
@@ -37,33 +37,33 @@ const (
 
 // stallDetector notices when one connection stops answering keys. It is safe for concurrent use. A nil stallDetector does nothing.
 type stallDetector struct {
-	follower  *follower
-	startedAt time.Time
-	timer     *time.Timer
+	follower        *sessionFollower
+	startedAt       time.Time
+	escalationTimer *time.Timer
 
-	mu             sync.Mutex
-	state          keyState
-	isWritingFrame bool      // a frame is being written to the terminal, which can block
-	awakeAt        time.Time // the last frame, key or heartbeat
-	silentSince    time.Time // when an answer became due; zero if none is
-	hasSlept       bool      // this computer has slept since the last frame
+	mu                  sync.Mutex
+	state               keystrokeState
+	isWritingToTerminal bool      // a frame is being written to the terminal, which can block
+	lastActivityAt      time.Time // the last frame, key or heartbeat
+	silentSince         time.Time // when an answer became due; zero if none is
+	hasSlept            bool      // this computer has slept since the last frame
 }
 
 // wallClock returns the time without its monotonic reading, which stops while the computer sleeps.
 func wallClock() time.Time { return time.Now().Round(0) }
 
-func newStallDetector(f *follower) *stallDetector {
+func newStallDetector(f *sessionFollower) *stallDetector {
 	if f.Keyboard == nil {
 		return nil
 	}
 	now := wallClock()
-	w := &stallDetector{follower: f, startedAt: now, awakeAt: now, timer: time.NewTimer(probeAfter)}
-	w.timer.Stop()
+	w := &stallDetector{follower: f, startedAt: now, lastActivityAt: now, escalationTimer: time.NewTimer(probeAfter)}
+	w.escalationTimer.Stop()
 	return w
 }
 
-// noteFrame records that a frame has arrived.
-func (w *stallDetector) noteFrame() {
+// recordFrameReceived records that a frame has arrived.
+func (w *stallDetector) recordFrameReceived() {
 	if w == nil {
 		return
 	}
@@ -73,40 +73,40 @@ func (w *stallDetector) noteFrame() {
 
 	if w.state == keyLost {
 		w.follower.input.setStalled(false)
-		w.follower.notifyConnected(true)
-		w.follower.Keyboard.OnRecovered()
+		w.follower.notifyConnectionChange(true)
+		w.follower.Keyboard.OnConnRecovered()
 	}
 
 	w.state = keyAnswered
-	w.isWritingFrame = true
+	w.isWritingToTerminal = true
 	w.silentSince = time.Time{}
 	w.hasSlept = false
 }
 
-// noteIdle records that the client waits for the next frame.
-func (w *stallDetector) noteIdle() {
+// recordAwaitingFrame records that the client waits for the next frame.
+func (w *stallDetector) recordAwaitingFrame() {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.isWritingFrame = false
-	w.awakeAt = wallClock()
+	w.isWritingToTerminal = false
+	w.lastActivityAt = wallClock()
 }
 
-// expectAnswer starts measuring a silence. The caller holds the mutex.
-func (w *stallDetector) expectAnswer() {
-	if w.isWritingFrame {
+// startMeasuringSilence starts measuring a silence. The caller holds the mutex.
+func (w *stallDetector) startMeasuringSilence() {
+	if w.isWritingToTerminal {
 		return
 	}
 	now := wallClock()
-	if now.Sub(w.awakeAt) > sleptAfter {
+	if now.Sub(w.lastActivityAt) > sleptAfter {
 		w.hasSlept = true
-		w.silentSince = w.awakeAt
+		w.silentSince = w.lastActivityAt
 	} else if w.silentSince.IsZero() {
 		w.silentSince = now
 	}
-	w.awakeAt = now
+	w.lastActivityAt = now
 }
 
 // appendHeartbeat asks for an answer, so that an idle session is not mistaken for a silent connection.
@@ -116,15 +116,15 @@ func (w *stallDetector) appendHeartbeat(buf []byte) []byte {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.expectAnswer()
+	w.startMeasuringSilence()
 	return frame.Append(buf, frame.Ping, []byte(pingProbe))
 }
 
 var errSlept = errors.New("this computer was asleep")
 
-// noteKey starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether the user
+// recordKeystroke starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether the user
 // missed output.
-func (w *stallDetector) noteKey() error {
+func (w *stallDetector) recordKeystroke() error {
 	if w == nil {
 		return nil
 	}
@@ -132,14 +132,14 @@ func (w *stallDetector) noteKey() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.expectAnswer()
+	w.startMeasuringSilence()
 	if w.hasSlept {
 		return errSlept
 	}
 
-	if w.state == keyAnswered && !w.isWritingFrame {
+	if w.state == keyAnswered && !w.isWritingToTerminal {
 		w.state = keyUnanswered
-		w.timer.Reset(probeAfter)
+		w.escalationTimer.Reset(probeAfter)
 	}
 
 	return nil
@@ -152,7 +152,7 @@ func (w *stallDetector) endedConn() endedConn {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.expectAnswer()
+	w.startMeasuringSilence()
 	return endedConn{startedAt: w.startedAt, silentSince: w.silentSince, endedAt: wallClock()}
 }
 
@@ -161,25 +161,25 @@ func (w *stallDetector) escalationDue() <-chan time.Time {
 	if w == nil {
 		return nil
 	}
-	return w.timer.C
+	return w.escalationTimer.C
 }
 
-// escalate takes the next step for an unanswered key. It can append a frame to buf.
-func (w *stallDetector) escalate(buf []byte) []byte {
+// probeOrReportLost takes the next step for an unanswered key. It can append a frame to buf.
+func (w *stallDetector) probeOrReportLost(buf []byte) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	switch w.state {
 	case keyUnanswered:
 		w.state = keyProbed
-		w.timer.Reset(lostAfter - probeAfter)
+		w.escalationTimer.Reset(lostAfter - probeAfter)
 		return frame.Append(buf, frame.Ping, []byte(pingProbe))
 	case keyProbed:
 		w.state = keyLost
 		w.follower.input.setStalled(true)
-		w.follower.Keyboard.noteStall(w.silentSince)
-		w.follower.notifyConnected(false)
-		w.follower.notice("connection lost (no answer); " + keysWaitNotice)
+		w.follower.Keyboard.notifyStalled(w.silentSince)
+		w.follower.notifyConnectionChange(false)
+		w.follower.notifyUser("connection lost (no answer); " + keysWaitNotice)
 	}
 
 	return buf

@@ -12,7 +12,7 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 	night := func(*stallDetector) { time.Sleep(8 * time.Hour) }
 	idle := func(*stallDetector) { time.Sleep(frame.HeartbeatInterval) }
 	heartbeat := func(w *stallDetector) { w.appendHeartbeat(nil) }
-	output, shown := (*stallDetector).noteFrame, (*stallDetector).noteIdle
+	output, shown := (*stallDetector).recordFrameReceived, (*stallDetector).recordAwaitingFrame
 	type events []func(*stallDetector)
 
 	for name, c := range map[string]struct {
@@ -33,7 +33,7 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 			for _, event := range c.events {
 				event(w)
 			}
-			if err := w.noteKey(); err != c.want {
+			if err := w.recordKeystroke(); err != c.want {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
 		})
@@ -51,13 +51,13 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 		{name: "healthy connection", sent: "\x03"},
 	} {
 		var reported, wasSent bool
-		b := newSendBuffer()
+		b := newInputBuffer()
 		b.keyboard = &Keyboard{OnPendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
-		b.buf = []byte(c.sent + c.waiting)
+		b.unacked = []byte(c.sent + c.waiting)
 		b.sentOffset.Store(int64(len(c.sent)))
 		b.setStalled(c.stalled)
 
-		b.noteDroppedKeys()
+		b.reportPendingCtrlC()
 		if reported != c.reported || wasSent != c.wasSent {
 			t.Errorf("%s: got reported=%t, wasSent=%t", c.name, reported, wasSent)
 		}
@@ -65,16 +65,16 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 }
 
 func TestKeysWaitWhileConnectionIsLost(t *testing.T) { // R34
-	f := newFollower(Attachment{Keyboard: &Keyboard{OnRecovered: func() {}}}, 0)
+	f := newFollower(Attachment{Keyboard: &Keyboard{OnConnRecovered: func() {}}}, 0)
 	w := newStallDetector(f)
 	w.state = keyProbed
 
-	w.escalate(nil)
+	w.probeOrReportLost(nil)
 	if !f.input.stalled {
 		t.Error("keys are still sent after a probe got no response")
 	}
 
-	w.noteFrame()
+	w.recordFrameReceived()
 	if f.input.stalled {
 		t.Error("keys still wait after the connection recovered")
 	}

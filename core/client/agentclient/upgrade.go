@@ -15,12 +15,12 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// maxHead is the maximum size in bytes of a response header. If the agent refuses the request, the limit
+// maxResponseHeaderBytes is the maximum size in bytes of a response header. If the agent refuses the request, the limit
 // applies to the whole response.
-const maxHead = 128 << 10
+const maxResponseHeaderBytes = 128 << 10
 
-// upgradeTo describes an HTTP Upgrade. The zero value asks for none.
-type upgradeTo struct {
+// upgradeRequest describes an HTTP Upgrade. The zero value asks for none.
+type upgradeRequest struct {
 	protocol string
 	// firstFrames follow the request immediately, which saves a round trip. An agent that refuses the request never acts on
 	// them, because they are not valid HTTP.
@@ -30,17 +30,17 @@ type upgradeTo struct {
 // sendOnOwnConn sends a request on its own connection. It is for streams, and for requests whose response may be
 // slow.
 //
-// If ctx ends before the response arrives, or if the response takes longer than "wait", ask closes the
+// If ctx ends before the response arrives, or if the response takes longer than "wait", it closes the
 // connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
 func (c *Client) sendOnOwnConn(
-	ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration,
+	ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeRequest, wait time.Duration,
 ) (_ *http.Response, err error) {
 	nc, err := c.dialer.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("%w in %v", errNoAnswer, wait))
+	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("%w in %v", errResponseTimeout, wait))
 	defer cancel()
 
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
@@ -57,18 +57,18 @@ func (c *Client) sendOnOwnConn(
 		t.GotConn(httptrace.GotConnInfo{Conn: nc})
 	}
 
-	prepare := prepareFollowerOf(ctx, path)
+	prepare := prepareOutputSinkOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
-		method, path, token.Reveal(), connectionHeaders(upgrade.protocol)+prepare.header(), len(body))
+		method, path, token.Reveal(), connectionHeaders(upgrade.protocol)+prepare.requestHeaderLine(), len(body))
 	asked := time.Now()
 	if _, err := nc.Write(slices.Concat([]byte(head), body, upgrade.firstFrames)); err != nil {
 		return nil, err
 	}
 
-	limit := &io.LimitedReader{R: nc, N: maxHead}
+	limit := &io.LimitedReader{R: nc, N: maxResponseHeaderBytes}
 	r := bufio.NewReader(limit)
 	resp, err := prepare.awaitFinalResponse(func() (*http.Response, error) {
-		limit.N = maxHead
+		limit.N = maxResponseHeaderBytes
 		return http.ReadResponse(r, &http.Request{Method: method})
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func connectionHeaders(protocol string) string {
 	return "Connection: Upgrade\r\nUpgrade: " + protocol + "\r\n"
 }
 
-// readAheadConn is a connection whose Read first returns the bytes that arrived along with the HTTP header.
+// readAheadConn is a connection that first returns the bytes that arrived along with the HTTP header.
 type readAheadConn struct {
 	net.Conn
 	unread []byte

@@ -36,7 +36,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		c := New(undated{a})
 		defer c.Close()
 
-		_, err := c.Exec(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
+		_, err := c.StartSessionStream(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
 			t.Errorf(`Exec: got %v, want a fault with code "agent_unreachable"`, err)
 		}
@@ -44,7 +44,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		for what, do := range map[string]func() error{
 			"rm": func() error { return c.Remove(t.Context(), "file", "", false) },
 			"write": func() error {
-				_, err := c.Write(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
+				_, err := c.WriteFile(t.Context(), "file", WriteOptions{}, strings.NewReader("x"))
 				return err
 			},
 			"workspace create": func() error {
@@ -65,7 +65,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		began := time.Now()
-		if _, err := c.Exec(ctx, wire.SessionRequest{Argv: []string{"true"}}); !errors.Is(err, context.Canceled) || time.Since(began) != time.Second {
+		if _, err := c.StartSessionStream(ctx, wire.SessionRequest{Argv: []string{"true"}}); !errors.Is(err, context.Canceled) || time.Since(began) != time.Second {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 	})

@@ -26,11 +26,11 @@ type WatchOptions struct {
 	OnNotice         func(text string) // see Attachment.OnNotice
 }
 
-// maxEvent is the maximum size of an event, in bytes. An event contains up to two paths, and JSON can need
+// maxEventBytes is the maximum size of an event, in bytes. An event contains up to two paths, and JSON can need
 // six bytes for one byte of a path.
-const maxEvent = 128 << 10
+const maxEventBytes = 128 << 10
 
-// Watch calls onEvent() for every event, in order. It returns when the context ends, onEvent() fails or the agent ends the
+// Watch calls each() for every event, in order. It returns when the context ends, each() fails or the agent ends the
 // watch. If the connection is lost, Watch reconnects and continues after the last event. If the agent has already
 // discarded the events that follow, the agent sends the event wire.WatchOverflow.
 func (c *Client) Watch(ctx context.Context, w WatchOptions, each func(wire.WatchEvent) error) error {
@@ -50,7 +50,7 @@ type watcher struct {
 	reconnectLoop
 }
 
-// watchOneConn handles the events of one connection. It returns a finalError if another
+// watchOneConn handles the events of one connection. It returns a nonRetryableError if another
 // connection would not help.
 func (s *watcher) watchOneConn(ctx context.Context) error {
 	q := url.Values{"path": {s.Path}}
@@ -64,36 +64,36 @@ func (s *watcher) watchOneConn(ctx context.Context) error {
 		q.Set("from", s.ResumeToken)
 	}
 
-	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeTo{})
+	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeRequest{})
 	if err != nil {
 		return finalIfRefused(err)
 	}
 	defer resp.Body.Close()
 
 	s.markConnected()
-	lines := bufio.NewReaderSize(resp.Body, maxEvent)
+	lines := bufio.NewReaderSize(resp.Body, maxEventBytes)
 	for {
 		line, err := lines.ReadSlice('\n')
 		switch {
 		case errors.Is(err, io.EOF):
 			return endedEarlyError("watch", errHungUp)
 		case errors.Is(err, bufio.ErrBufferFull):
-			return &finalError{fmt.Errorf("an event from the agent is longer than %d bytes", maxEvent)}
+			return &nonRetryableError{fmt.Errorf("an event from the agent is longer than %d bytes", maxEventBytes)}
 		case err != nil:
 			return endedEarlyError("watch", err)
 		}
 
 		var ev wire.WatchEvent
 		if err := json.Unmarshal(line, &ev); err != nil {
-			return &finalError{fmt.Errorf("cannot read an event from the agent: %w", err)}
+			return &nonRetryableError{fmt.Errorf("cannot read an event from the agent: %w", err)}
 		}
 
 		s.ResumeToken = ev.Token
 		if err := s.onEvent(ev); err != nil {
-			return &finalError{err}
+			return &nonRetryableError{err}
 		}
 		if ev.Event == wire.WatchEnded && ev.Error != nil {
-			return &finalError{(&Error{Status: resp.StatusCode, Detail: *ev.Error}).asFault()}
+			return &nonRetryableError{(&Error{Status: resp.StatusCode, Detail: *ev.Error}).asFault()}
 		}
 	}
 }

@@ -20,8 +20,8 @@ func (c *Client) Workspaces(ctx context.Context) (*wire.Workspaces, error) {
 	return c.workspaces(ctx, "")
 }
 
-// MeasuredWorkspaces is like Workspaces, but also asks for their disk usage. That can take ten seconds.
-func (c *Client) MeasuredWorkspaces(ctx context.Context) (*wire.Workspaces, error) {
+// WorkspacesWithUsage is like Workspaces, but also asks for their disk usage. That can take ten seconds.
+func (c *Client) WorkspacesWithUsage(ctx context.Context) (*wire.Workspaces, error) {
 	return c.workspaces(ctx, "?usage=1")
 }
 
@@ -29,7 +29,7 @@ func (c *Client) MeasuredWorkspaces(ctx context.Context) (*wire.Workspaces, erro
 // commands.
 func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces, error) {
 	var out wire.Workspaces
-	err := c.call(ctx, http.MethodGet, wire.PathWorkspaces+query, nil, &out)
+	err := c.doJSON(ctx, http.MethodGet, wire.PathWorkspaces+query, nil, &out)
 	for _, w := range out.Workspaces {
 		if wire.CheckWorkspaceName(w.Name) != nil {
 			return nil, fmt.Errorf("invalid workspace name %.64q in the agent's response", w.Name)
@@ -48,33 +48,33 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 // Workspace describes one workspace.
 func (c *Client) Workspace(ctx context.Context, name string) (*wire.Workspace, error) {
 	var out wire.Workspace
-	return &out, c.call(ctx, http.MethodGet, workspacePath(name), nil, &out)
+	return &out, c.doJSON(ctx, http.MethodGet, workspacePath(name), nil, &out)
 }
 
 // CreateWorkspace creates a workspace, and waits for its checkouts.
 func (c *Client) CreateWorkspace(ctx context.Context, req wire.WorkspaceRequest) (*wire.Workspace, error) {
 	var out wire.Workspace
-	return &out, c.call(ctx, http.MethodPost, wire.PathWorkspaces, req, &out)
+	return &out, c.doJSON(ctx, http.MethodPost, wire.PathWorkspaces, req, &out)
 }
 
 // RemoveWorkspace runs the cleanup script of a workspace and removes the workspace.
 func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.WorkspaceRemoved, error) {
 	var out wire.WorkspaceRemoved
-	return &out, c.call(ctx, http.MethodDelete, workspacePath(name), req, &out)
+	return &out, c.doJSON(ctx, http.MethodDelete, workspacePath(name), req, &out)
 }
 
-// CleanWorkspace runs the cleanup script of a workspace and keeps the workspace.
-func (c *Client) CleanWorkspace(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.Workspace, error) {
+// RunWorkspaceCleanup runs the cleanup script of a workspace and keeps the workspace.
+func (c *Client) RunWorkspaceCleanup(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.Workspace, error) {
 	var out wire.Workspace
-	err := c.call(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
-	return &out, orTooOld(err, compat.UnknownPath, "fleet workspace clean")
+	err := c.doJSON(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
+	return &out, explainIfTooOld(err, compat.UnknownPath, "fleet workspace clean")
 }
 
 // UnsavedInWorkspace lists the work that a removal of the workspace would lose.
 func (c *Client) UnsavedInWorkspace(ctx context.Context, name string) ([]wire.UnsavedCheckout, error) {
 	var out wire.WorkspaceUnsaved
-	err := c.call(ctx, http.MethodGet, workspacePath(name)+wire.PathWorkspaceUnsaved, nil, &out)
-	return out.Checkouts, orTooOld(err, compat.UnknownPath, "this check")
+	err := c.doJSON(ctx, http.MethodGet, workspacePath(name)+wire.PathWorkspaceUnsaved, nil, &out)
+	return out.Checkouts, explainIfTooOld(err, compat.UnknownPath, "this check")
 }
 
 func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.PathEscape(name) }

@@ -14,18 +14,18 @@ type RefusalSuffix string
 
 // The refusals of the agents of d764ad5 and 1edeeb83.
 const (
-	UnknownPath     RefusalSuffix = "no such path"
-	UnknownTreeOp   RefusalSuffix = "send, receive or lane"
-	UnknownConflict RefusalSuffix = "replace, merge-json or fail"
+	UnknownPath         RefusalSuffix = "no such path"
+	UnknownTreeOp       RefusalSuffix = "send, receive or lane"
+	UnknownConflictMode RefusalSuffix = "replace, merge-json or fail"
 )
 
 // Matches reports whether an agent's message is this refusal.
 func (u RefusalSuffix) Matches(message string) bool { return strings.HasSuffix(message, string(u)) }
 
-// RejectsField reports whether a plane has refused a request because it does not know this field. Such a plane states no
+// IsUnknownFieldError reports whether a plane has refused a request because it does not know this field. Such a plane states no
 // features.
 //
 // It serves the planes of d764ad5 and 1edeeb83, also as one replica among newer ones.
-func RejectsField(err error, field string) bool {
+func IsUnknownFieldError(err error, field string) bool {
 	return err != nil && strings.Contains(err.Error(), `unknown field "`+field+`"`)
 }

@@ -17,11 +17,11 @@ const RequireLimitsArg = "--number=0"
 // It serves the agent of 93ec24a9.
 const RequireReleasesArg = "--allow-files=false"
 
-// SyncWithoutTeams gives an agent as much of a team's list as it can take. add() gets the full signers as the input of
+// SyncPreTeamAgent gives an agent as much of a team's list as it can take. add() gets the full signers as the input of
 // `agentd signers add`, and remove() gets the fingerprints of the former keys. `whole` is false if the list asks for more.
 //
 // It serves the agent of 1edeeb83.
-func SyncWithoutTeams(list signerfile.TeamList, add func(keys []byte) error, remove func(fingerprints []string) error) (whole bool, err error) {
+func SyncPreTeamAgent(list signerfile.TeamList, add func(keys []byte) error, remove func(fingerprints []string) error) (whole bool, err error) {
 	full := signerfile.OfKind(list.Keys, wire.SignerFull)
 	if err := add(signerfile.FormatPlain(full)); err != nil {
 		return false, err

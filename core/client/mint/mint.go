@@ -15,13 +15,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxAnswer is the maximum length of the agent's answer, in bytes.
-const maxAnswer = 64 << 10
+// maxResponseBytes is the maximum length of the agent's answer, in bytes.
+const maxResponseBytes = 64 << 10
 
-// Token requests a token on a new connection to mint.sock, which dial() opens. Only the context limits the wait.
+// RequestToken requests a token on a new connection to mint.sock, which dial() opens. Only the context limits the wait.
 // If the agent does not answer, the error has the code "agent_unreachable" and wraps the cause. If the agent
 // refuses, the error has the agent's code and message.
-func Token(ctx context.Context, dial func(context.Context) (net.Conn, error), want wire.TokenMint) (wire.TokenMinted, error) {
+func RequestToken(ctx context.Context, dial func(context.Context) (net.Conn, error), want wire.TokenMint) (wire.TokenMinted, error) {
 	body, err := json.Marshal(want)
 	if err != nil {
 		return wire.TokenMinted{}, err
@@ -44,7 +44,7 @@ func Token(ctx context.Context, dial func(context.Context) (net.Conn, error), wa
 	}
 	defer resp.Body.Close()
 
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return wire.TokenMinted{}, fmt.Errorf("cannot read agentd's response: %w", err)
 	}

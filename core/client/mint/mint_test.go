@@ -27,11 +27,11 @@ func TestToken(t *testing.T) {
 	defer agent.Close()
 	dial := func(context.Context) (net.Conn, error) { return net.Dial("tcp", agent.Listener.Addr().String()) }
 
-	minted, err := Token(t.Context(), dial, wire.TokenMint{Workspace: "web"})
+	minted, err := RequestToken(t.Context(), dial, wire.TokenMint{Workspace: "web"})
 	if err != nil || minted.Token != "for-web" {
 		t.Errorf("got %q, %v", minted.Token, err)
 	}
-	_, err = Token(t.Context(), dial, wire.TokenMint{Workspace: "other"})
+	_, err = RequestToken(t.Context(), dial, wire.TokenMint{Workspace: "other"})
 	if err == nil || fault.Of(err).Code != "not_found" {
 		t.Errorf("a refusal: got %v, want the agent's code", err)
 	}
@@ -39,7 +39,7 @@ func TestToken(t *testing.T) {
 
 func TestTokenKeepsCauseOfFailedDial(t *testing.T) {
 	dial := func(context.Context) (net.Conn, error) { return nil, fs.ErrNotExist }
-	_, err := Token(t.Context(), dial, wire.TokenMint{})
+	_, err := RequestToken(t.Context(), dial, wire.TokenMint{})
 	if !errors.Is(err, fs.ErrNotExist) || fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Errorf("got %v", err)
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// InspectionHint is the remedy for a certificate from an issuer for which IsFromPlane is false.
-const InspectionHint = "if the network uses TLS inspection or a captive portal, it must exempt the plane's host name"
+// TLSInspectionHint is the remedy for a certificate from an issuer for which HasPlaneIssuerName is false.
+const TLSInspectionHint = "if the network uses TLS inspection or a captive portal, it must exempt the plane's host name"
 
 // RejectedCertificate returns the server's certificate that caused err, or nil.
 func RejectedCertificate(err error) *x509.Certificate {
@@ -26,8 +26,8 @@ func IssuerName(c *x509.Certificate) string {
 	return fmt.Sprintf("%.64q", cmp.Or(c.Issuer.CommonName, c.Issuer.String()))
 }
 
-// IsFromPlane reports whether some plane's own CA seems to have issued the certificate. Anyone can use such a name, so the
+// HasPlaneIssuerName reports whether some plane's own CA seems to have issued the certificate. Anyone can use such a name, so the
 // result may only select a hint.
-func IsFromPlane(c *x509.Certificate) bool {
+func HasPlaneIssuerName(c *x509.Certificate) bool {
 	return strings.HasPrefix(c.Issuer.CommonName, "fleet intermediate ")
 }

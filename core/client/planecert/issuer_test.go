@@ -21,8 +21,8 @@ func TestIssuerIsSafeToPrint(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cert := &x509.Certificate{Issuer: c.issuer}
-			if got := IssuerName(cert); got != c.want || IsFromPlane(cert) != c.fromPlane {
-				t.Errorf("got %s and %t, want %s and %t", got, IsFromPlane(cert), c.want, c.fromPlane)
+			if got := IssuerName(cert); got != c.want || HasPlaneIssuerName(cert) != c.fromPlane {
+				t.Errorf("got %s and %t, want %s and %t", got, HasPlaneIssuerName(cert), c.want, c.fromPlane)
 			}
 		})
 	}

@@ -86,8 +86,8 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	return err
 }
 
-// maxRootsFile limits a file of the system's roots, in bytes.
-const maxRootsFile = 8 << 20
+// maxRootsFileBytes limits a file of the system's roots, in bytes.
+const maxRootsFileBytes = 8 << 20
 
 // readSystemRoots reads the roots of a Linux system from the places that package x509 uses.
 func readSystemRoots() *x509.CertPool {
@@ -104,7 +104,7 @@ func readSystemRoots() *x509.CertPool {
 
 	pool := x509.NewCertPool()
 	add := func(file string) bool {
-		text, err := textfile.ReadDecoded(file, maxRootsFile)
+		text, err := textfile.ReadDecoded(file, maxRootsFileBytes)
 		return err == nil && pool.AppendCertsFromPEM(text)
 	}
 

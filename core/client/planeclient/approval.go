@@ -10,26 +10,26 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Approver is the part of Client that AwaitApproval uses.
-type Approver interface {
+// Enroller is the part of Client that EnrollAndAwaitApproval uses.
+type Enroller interface {
 	Enroll(ctx context.Context, r wire.EnrollRequest) (wire.EnrollAnswer, error)
 	// PollEnroll returns an error with the code wire.CodeUnauthorized if the request ended without
 	// approval.
 	PollEnroll(ctx context.Context, poll secret.Text) (wire.EnrollPollAnswer, error)
 }
 
-// ErrNoApprovals means that the plane refused the enrollment request because the gate token is
+// ErrGateTokenRequired means that the plane refused the enrollment request because the gate token is
 // missing or wrong.
-var ErrNoApprovals = errors.New("the plane does not accept enrollment requests without its gate token")
+var ErrGateTokenRequired = errors.New("the plane does not accept enrollment requests without its gate token")
 
 // ApprovalRequest asks a person to admit a machine.
 type ApprovalRequest struct {
-	Installation, Credential secret.Digest
-	Report                   wire.EnrollReport
-	SealedAudienceKey        []byte // see wire.EnrollRequest
+	InstallationDigest, CredentialDigest secret.Digest
+	Report                               wire.EnrollReport
+	SealedAudienceKey                    []byte // see wire.EnrollRequest
 	// ShowCode displays the approval code to a person.
 	ShowCode func(wire.EnrollAnswer)
-	// OnNotice tells the person about problems while AwaitApproval waits.
+	// OnNotice tells the person about problems while EnrollAndAwaitApproval waits.
 	OnNotice func(format string, args ...any)
 }
 
@@ -39,19 +39,19 @@ const (
 	minPollInterval    = time.Second
 	maxPollInterval    = time.Minute
 	maxRequestLifetime = time.Hour
-	// ApprovalGracePeriod is how long AwaitApproval keeps polling after the request expires, to allow for clock
+	// ApprovalGracePeriod is how long EnrollAndAwaitApproval keeps polling after the request expires, to allow for clock
 	// skew and a late response.
 	ApprovalGracePeriod = 30 * time.Second
 )
 
-// AwaitApproval sends an enrollment request and waits until a person has approved or denied it, or until the
+// EnrollAndAwaitApproval sends an enrollment request and waits until a person has approved or denied it, or until the
 // request has expired.
-func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
+func EnrollAndAwaitApproval(ctx context.Context, p Enroller, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
 	poll := secret.New("fp_")
-	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.Installation.Hex(), CredentialDigest: r.Credential.Hex(),
+	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.InstallationDigest.Hex(), CredentialDigest: r.CredentialDigest.Hex(),
 		PollDigest: poll.Digest().Hex(), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey})
 	if err != nil && fault.Of(err).Code == wire.CodeUnauthorized {
-		return wire.EnrollPollAnswer{}, ErrNoApprovals
+		return wire.EnrollPollAnswer{}, ErrGateTokenRequired
 	}
 	if err != nil {
 		return wire.EnrollPollAnswer{}, err

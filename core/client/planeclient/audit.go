@@ -13,9 +13,9 @@ import (
 
 // AuditFilter selects audit entries. An entry must match every non-zero field.
 type AuditFilter struct {
-	Since   time.Time
-	Machine string // a machine ID
-	After   uint64 // only entries whose Seq is higher than this
+	Since     time.Time
+	MachineID string // a machine ID
+	AfterSeq  uint64 // only entries whose Seq is higher than this
 }
 
 const (
@@ -34,7 +34,7 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter) (wire.Audit, error) {
 	all.Head, err = c.EachAuditEntry(ctx, f, func(e wire.AuditEntry, size int) error {
 		memory += size
 		all.Entries = append(all.Entries, e)
-		return checkMemory(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
+		return checkListMemory(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
 	})
 	return all, err
 }
@@ -90,13 +90,13 @@ func (c *Client) eachAuditEntry(ctx context.Context, f AuditFilter, each func(wi
 		}
 
 		for _, e := range page.entries {
-			if e.Seq <= f.After {
-				return page.Head, fault.New(fault.Failure, "audit_broken", "the audit log is not valid: the plane sent entry %d after entry %d", e.Seq, f.After)
+			if e.Seq <= f.AfterSeq {
+				return page.Head, fault.New(fault.Failure, "audit_broken", "the audit log is not valid: the plane sent entry %d after entry %d", e.Seq, f.AfterSeq)
 			}
 			if err := each(page.Head, &e); err != nil {
 				return page.Head, err
 			}
-			f.After = e.Seq
+			f.AfterSeq = e.Seq
 		}
 
 		if len(page.entries) < auditPageSize {
@@ -121,26 +121,26 @@ func (c *Client) fetchAuditPage(ctx context.Context, f AuditFilter, limit time.D
 	if !f.Since.IsZero() {
 		q.Set("since", f.Since.UTC().Format(time.RFC3339Nano))
 	}
-	if f.Machine != "" {
-		q.Set("machine", f.Machine)
+	if f.MachineID != "" {
+		q.Set("machine", f.MachineID)
 	}
-	if f.After > 0 {
-		q.Set("after", strconv.FormatUint(f.After, 10))
+	if f.AfterSeq > 0 {
+		q.Set("after", strconv.FormatUint(f.AfterSeq, 10))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	memory := 0
-	err = decodeRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
+	err = fetchRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
 		if len(p.entries) == auditPageSize {
 			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPageSize)
 		}
 		size += 256 + 64*len(e.Detail)
 		memory += size
 		p.entries = append(p.entries, auditEntry{e, size})
-		if memory > maxPage {
-			return tooLargeError("a page of the plane's audit log", maxPage)
+		if memory > maxPageBytes {
+			return tooLargeError("a page of the plane's audit log", maxPageBytes)
 		}
 		return nil
 	})

@@ -13,8 +13,8 @@ import (
 // CodeNoBatches is the code of the error for a plane that is too old for batches.
 const CodeNoBatches = "no_batches"
 
-// explainNoBatches replaces the "not found" error of a path that every plane with batches has.
-func (c *Client) explainNoBatches(err error) error {
+// explainBatchesUnsupported replaces the "not found" error of a path that every plane with batches has.
+func (c *Client) explainBatchesUnsupported(err error) error {
 	if err == nil || fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
@@ -42,7 +42,7 @@ func (c *Client) MissingFeatures(ctx context.Context, machines []string) (Missin
 	for part := range slices.Chunk(machines, wire.MaxOrderSupportMachines) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
-			return MissingFeatures{}, c.explainNoBatches(err)
+			return MissingFeatures{}, c.explainBatchesUnsupported(err)
 		}
 		older.add(answer)
 	}
@@ -78,19 +78,19 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 		answer, err = request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.explainNoBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
 	}
-	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results,
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results,
 		len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
 }
 
-// SubmitStops sends at most wire.MaxOrdersPerRequest stops, and returns one result for each.
-func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
+// SubmitOrderStops sends at most wire.MaxOrdersPerRequest stops, and returns one result for each.
+func (c *Client) SubmitOrderStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
 	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
-		return Unverified[[]wire.OrderResult]{}, c.explainNoBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.explainBatchesUnsupported(err)
 	}
-	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(stops), func(i int) (string, string) {
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResultsMatchOrders(answer.Results, len(stops), func(i int) (string, string) {
 		return stops[i].Machine, stops[i].Order
 	})
 }
@@ -117,8 +117,8 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 	return c.refusalError(&http.Response{StatusCode: status}, *r.Error)
 }
 
-// checkResults refuses an answer that is about other orders than the request.
-func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
+// checkResultsMatchOrders refuses an answer that is about other orders than the request.
+func (c *Client) checkResultsMatchOrders(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
 	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s does not match the orders that fleet sent", c.url)
 	if len(results) != want {
 		return mismatch
@@ -135,14 +135,14 @@ func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i 
 	return nil
 }
 
-// Batches returns the batches with this ID that the caller may see, the latest first. An empty ID selects all.
-func (c *Client) Batches(ctx context.Context, id string) ([]wire.Batch, error) {
+// BatchesWithID returns the batches with this ID that the caller may see, the latest first. An empty ID selects all.
+func (c *Client) BatchesWithID(ctx context.Context, id string) ([]wire.Batch, error) {
 	path := wire.PathBatches
 	if id != "" {
 		path += "?" + url.Values{"id": {id}}.Encode()
 	}
 	answer, err := request[wire.Batches](ctx, c, "GET", path, nil)
-	return answer.Batches, c.explainNoBatches(err)
+	return answer.Batches, c.explainBatchesUnsupported(err)
 }
 
 // Batch returns one batch.
@@ -158,7 +158,7 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 
 	found := map[wire.BatchName]*wire.Batch{}
 	for part := range slices.Chunk(names, wire.MaxBatchLookup) {
-		resp, err := c.open(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
+		resp, err := c.openWithRelogin(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
 		if fault.CodeOf(err) == wire.CodeNotFound {
 			return nil, nil
 		}
@@ -167,7 +167,7 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 		}
 
 		var answer wire.Batches
-		if err := c.decode(ctx, resp, 4*maxAnswer, &answer); err != nil {
+		if err := c.decode(ctx, resp, 4*maxResponseBytes, &answer); err != nil {
 			return nil, err
 		}
 

@@ -15,9 +15,9 @@ import (
 // `touch` is true, the person must sign with a security key and touch it.
 type SignFunc func(ctx context.Context, nonce string, c wire.Change, touch bool) (string, error)
 
-// SignWith sets the function that signs changes to access rights (R8). A client without this function can make
+// SetChangeSigner sets the function that signs changes to access rights (R8). A client without this function can make
 // such changes only for ten minutes after a login.
-func (c *Client) SignWith(f SignFunc) { c.signer = &changeSigner{sign: f} }
+func (c *Client) SetChangeSigner(f SignFunc) { c.changeSigner = &changeSigner{sign: f} }
 
 // changeSigner serializes signing, so that a person never gets two prompts at once to touch a security key.
 type changeSigner struct {
@@ -34,9 +34,9 @@ type changeSigner struct {
 // shorter than the lifetime of the signed nonce.
 const signatureReuseWindow = time.Minute
 
-// doSigned sends a request that modifies access rights (R8). If the plane demands a signature, the request is
+// doSigningIfRequired sends a request that modifies access rights (R8). If the plane demands a signature, the request is
 // signed and sent again.
-func (c *Client) doSigned(ctx context.Context, method, path string, in, out any) error {
+func (c *Client) doSigningIfRequired(ctx context.Context, method, path string, in, out any) error {
 	var body []byte
 	if in != nil {
 		b, err := json.Marshal(in)
@@ -48,7 +48,7 @@ func (c *Client) doSigned(ctx context.Context, method, path string, in, out any)
 
 	err := c.do(ctx, method, path, in, out)
 	var f *fault.Error
-	if c.signer == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
+	if c.changeSigner == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
 		return err
 	}
 
@@ -61,7 +61,7 @@ func (c *Client) doSigned(ctx context.Context, method, path string, in, out any)
 }
 
 func (c *Client) signChange(ctx context.Context, what wire.Change, path string, touch bool) (string, error) {
-	s := c.signer
+	s := c.changeSigner
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -86,8 +86,8 @@ func (c *Client) signChange(ctx context.Context, what wire.Change, path string, 
 	return header, err
 }
 
-// requestSigned is like doSigned, but returns the response as a T.
+// requestSigned is like doSigningIfRequired, but returns the response as a T.
 func requestSigned[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
-	err = c.doSigned(ctx, method, path, in, &answer)
+	err = c.doSigningIfRequired(ctx, method, path, in, &answer)
 	return answer, err
 }

@@ -35,12 +35,12 @@ func signedPlane(t *testing.T, refusal string) *Client {
 func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 	for _, code := range []string{wire.CodeSignatureRequired, wire.CodeTouchRequired} {
 		c := signedPlane(t, code)
-		if _, err := c.AddKey(t.Context(), "dana", "k"); err == nil {
+		if _, err := c.AddPersonKey(t.Context(), "dana", "k"); err == nil {
 			t.Fatal("a client without a signer changed something")
 		}
 
 		signed := 0
-		c.SignWith(func(_ context.Context, nonce string, ch wire.Change, touch bool) (string, error) {
+		c.SetChangeSigner(func(_ context.Context, nonce string, ch wire.Change, touch bool) (string, error) {
 			signed++
 			if touch != (code == wire.CodeTouchRequired) {
 				t.Errorf("%s: the touch is %t", code, touch)
@@ -49,8 +49,8 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		})
 
 		for _, change := range []func() error{
-			func() error { _, err := c.AddKey(t.Context(), "dana", "<k>"); return err },
-			func() error { _, err := c.RemoveKey(t.Context(), "dana", "SHA256:a/b+c"); return err },
+			func() error { _, err := c.AddPersonKey(t.Context(), "dana", "<k>"); return err },
+			func() error { _, err := c.RemovePersonKey(t.Context(), "dana", "SHA256:a/b+c"); return err },
 			func() error { _, err := c.DeleteToken(t.Context(), "ci"); return err },
 		} {
 			if err := change(); err != nil {
@@ -63,7 +63,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		}
 
 		for range 5 { // one signature is enough for all transfers
-			if _, err := c.Transfer(t.Context(), wire.NewMachineID(), wire.TransferRequest{To: "mo"}); err != nil {
+			if _, err := c.TransferMachine(t.Context(), wire.NewMachineID(), wire.TransferRequest{To: "mo"}); err != nil {
 				t.Error(err)
 			}
 		}

@@ -1,5 +1,5 @@
 // Package planeclient calls the plane's API on behalf of a user or an automation token. It has one method for
-// each endpoint that such callers may use. It can also wait until a user approves a machine (AwaitApproval).
+// each endpoint that such callers may use. It can also wait until a user approves a machine (EnrollAndAwaitApproval).
 // Machines use a separate client, which is part of agentd.
 //
 // The client follows no redirects. Planes never send them, and a captive portal must not receive the session
@@ -10,11 +10,11 @@
 //   - Every wait has a deadline.
 //   - Every response has a size limit. Compressed responses are refused, because a short one can expand to any
 //     amount of data.
-//   - Long lists are read row by row (see rows). Each row has a size limit. If the client returns
+//   - Long lists are read row by row (see fetchRows). Each row has a size limit. If the client returns
 //     the whole list at once, the list has a size limit too.
 //   - Every page of a list must make progress. For example, audit sequence numbers must increase.
 //
-// The package stores nothing, leaves signatures to its caller (SignWith), and does not import SSH.
+// The package stores nothing, leaves signatures to its caller (SetChangeSigner), and does not import SSH.
 package planeclient
 
 import (
@@ -58,8 +58,8 @@ const (
 	requestTimeout = time.Minute
 	listTimeout    = 10 * time.Minute
 
-	maxAnswer  = 4 << 20  // size limit for a successful response, in bytes
-	maxRefusal = 64 << 10 // size limit for an error response, in bytes
+	maxResponseBytes  = 4 << 20  // size limit for a successful response, in bytes
+	maxErrorBodyBytes = 64 << 10 // size limit for an error response, in bytes
 )
 
 // Options configures a Client.
@@ -67,8 +67,8 @@ type Options struct {
 	URL      string      // in any form that wire.NormalizePlaneURL accepts
 	RootsPEM string      // PEM certificates; SystemRoots or "" selects the operating system's trust store
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
-	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
-	Automation bool
+	// IsAutomationToken means that Token comes from a token file. Logging in again does not renew such a token.
+	IsAutomationToken bool
 	// Interactive means that a user at a terminal runs the command. See wire.HeaderInteractive.
 	Interactive bool
 	// OnTokenExpiring, if set, is called for each answer which says that the automation token expires soon.
@@ -76,37 +76,37 @@ type Options struct {
 	// OnRootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
 	OnRootReplaced func()
 	GateToken      secret.Text // the gate token, sent when enrolling a machine; can be empty
-	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
+	// PoolContext optionally carries a shared connection pool (see TransportPool.NewContext). It is not used for
 	// cancellation.
-	Context context.Context
+	PoolContext context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
 	// Receipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
 	Receipts *receipt.Keeper
-	// Joining is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
+	// IsJoiningMachine is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
 	// use it with shared connections or with Client.WithURL.
-	Joining bool
+	IsJoiningMachine bool
 }
 
 // Client is a client for one plane. It is safe for concurrent use.
 type Client struct {
-	url             string
-	token           secret.Text
-	isAutomation    bool // the token comes from a token file (Options.Automation)
-	gateToken       secret.Text
-	http            *http.Client
-	sharesTransport bool // the HTTP transport is shared with other clients (see Connections)
+	url               string
+	token             secret.Text
+	isAutomationToken bool // the token comes from a token file (Options.IsAutomationToken)
+	gateToken         secret.Text
+	http              *http.Client
+	sharesTransport   bool // the HTTP transport is shared with other clients (see TransportPool)
 
 	interactive     bool
 	onTokenExpiring func(wire.Token) // can be nil
 	onRootReplaced  func()           // can be nil
 	rootsHeader     string           // the value of wire.HeaderRoots
 
-	receipts *receipt.Keeper // can be nil
-	renewal  *Renewal        // can be nil
+	receipts     *receipt.Keeper // can be nil
+	loginRenewal *LoginRenewal   // can be nil
 
-	signer           *changeSigner // signs changes to access rights; nil unless SignWith was called
-	requestSignature string        // the signature for a single request; doSigned() sets it on a copy of the client
+	changeSigner     *changeSigner // signs changes to access rights; nil unless SetChangeSigner was called
+	requestSignature string        // the signature for a single request; doSigningIfRequired() sets it on a copy of the client
 }
 
 // New returns a client. It does not connect yet.
@@ -124,18 +124,18 @@ func New(o Options) (*Client, error) {
 		}
 	}
 
-	if o.Joining {
+	if o.IsJoiningMachine {
 		conf = planecert.Config(u, o.RootsPEM, conf.RootCAs)
 	}
 
-	t, kept := transport(o.Context, u, o.RootsPEM, func() *http.Transport {
+	t, kept := pooledTransport(o.PoolContext, u, o.RootsPEM, func() *http.Transport {
 		via := proxy.FromEnv(os.Getenv)
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
 
 		conf.NextProtos = slices.Concat(userALPN, cahint.ForRoots(o.RootsPEM))
-		return via.Apply(&http.Transport{
+		return via.ConfigureTransport(&http.Transport{
 			DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
 			TLSHandshakeTimeout:    connectTimeout,
@@ -147,7 +147,7 @@ func New(o Options) (*Client, error) {
 		}, o.RootsPEM)
 	})
 
-	return &Client{url: u, token: o.Token, isAutomation: o.Automation, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
+	return &Client{url: u, token: o.Token, isAutomationToken: o.IsAutomationToken, gateToken: o.GateToken, sharesTransport: kept, receipts: o.Receipts,
 		interactive: o.Interactive, onTokenExpiring: o.OnTokenExpiring, onRootReplaced: o.OnRootReplaced, rootsHeader: strings.Join(cahint.ForRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
@@ -174,7 +174,7 @@ func (c *Client) WithURL(plane string) (*Client, error) {
 func (c *Client) WithToken(token secret.Text) *Client {
 	n := *c
 	n.token = token
-	n.renewal = nil
+	n.loginRenewal = nil
 	return &n
 }
 
@@ -190,11 +190,11 @@ func (c *Client) Close() {
 func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	resp, err := c.open(ctx, method, path, in)
+	resp, err := c.openWithRelogin(ctx, method, path, in)
 	if err != nil {
 		return err
 	}
-	return c.decode(ctx, resp, maxAnswer, out)
+	return c.decode(ctx, resp, maxResponseBytes, out)
 }
 
 // decode reads at most "limit" bytes of a response, and closes it.
@@ -210,11 +210,11 @@ func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out
 		if r.N <= 0 {
 			return tooLargeError("the plane's response", limit)
 		}
-		return c.unreadableError(ctx, resp, err)
+		return c.undecodableResponseError(ctx, resp, err)
 	}
 
 	drainBody(resp.Body)
-	return c.checkComplete(out)
+	return c.checkRequiredFields(out)
 }
 
 // drainBody drains any bytes after the JSON document, because net/http reuses a connection only if the response
@@ -257,7 +257,7 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 	if !c.gateToken.Empty() {
 		req.Header.Set(wire.HeaderGate, c.gateToken.Reveal())
 	}
-	if c.isAutomation && c.rootsHeader != "" {
+	if c.isAutomationToken && c.rootsHeader != "" {
 		req.Header.Set(wire.HeaderRoots, c.rootsHeader)
 	}
 	if c.interactive {
@@ -272,7 +272,7 @@ func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*ht
 	}
 
 	c.receipts.AddToRequest(req.Header)
-	resp, err := c.send(req)
+	resp, err := c.sendHedged(req)
 	if err != nil {
 		return nil, c.unreachableError(err)
 	}
@@ -304,7 +304,7 @@ func (c *Client) checkResponse(resp *http.Response) error {
 	}
 
 	if resp.StatusCode == http.StatusOK {
-		if token, ends := expiringToken(resp.Header); ends && c.isAutomation && c.onTokenExpiring != nil {
+		if token, ends := expiringToken(resp.Header); ends && c.isAutomationToken && c.onTokenExpiring != nil {
 			c.onTokenExpiring(token)
 		}
 		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.onRootReplaced != nil {
@@ -314,7 +314,7 @@ func (c *Client) checkResponse(resp *http.Response) error {
 	}
 
 	var e wire.Error
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRefusal)).Decode(&e); err != nil || e.Error.Code == "" {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBodyBytes)).Decode(&e); err != nil || e.Error.Code == "" {
 		return c.notAPlaneError(resp)
 	}
 
@@ -325,22 +325,22 @@ func tooLargeError(what string, limit int) *fault.Error {
 	return fault.New(fault.Failure, wire.CodeTooLarge, "%s is larger than %d bytes", what, limit)
 }
 
-// unreadableError returns the error for a successful response that cannot be decoded.
-func (c *Client) unreadableError(ctx context.Context, resp *http.Response, err error) error {
+// undecodableResponseError returns the error for a successful response that cannot be decoded.
+func (c *Client) undecodableResponseError(ctx context.Context, resp *http.Response, err error) error {
 	if ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF) || isNetworkError(err) {
 		return c.unreachableError(fmt.Errorf("the response was cut off: %w", err))
 	}
 	return c.notAPlaneError(resp)
 }
 
-func (c *Client) checkComplete(out any) error {
+func (c *Client) checkRequiredFields(out any) error {
 	if hasRequiredFields(out) {
 		return nil
 	}
-	return c.incompleteError()
+	return c.incompleteResponseError()
 }
 
-func (c *Client) incompleteError() error {
+func (c *Client) incompleteResponseError() error {
 	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: its response is incomplete", c.url).
 		WithHint("the response may have come from a captive portal or proxy, or the plane may be faulty; nothing was stored")
 }
@@ -380,7 +380,7 @@ func (c *Client) unreachableError(err error) error {
 	var invalid x509.CertificateInvalidError
 	cert := planecert.RejectedCertificate(err)
 
-	isForeign := cert != nil && !planecert.IsFromPlane(cert)
+	isForeign := cert != nil && !planecert.HasPlaneIssuerName(cert)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		e.Hint = "on the plane's host, check that planed is running: sudo planed status"
@@ -406,7 +406,7 @@ func (c *Client) unreachableError(err error) error {
 }
 
 func foreignIssuerHint(cert *x509.Certificate) string {
-	return "the certificate was issued by " + planecert.IssuerName(cert) + "; " + planecert.InspectionHint
+	return "the certificate was issued by " + planecert.IssuerName(cert) + "; " + planecert.TLSInspectionHint
 }
 
 // notAPlaneError returns the error for a response that does not come from a plane, such as a captive portal page, a
@@ -423,11 +423,11 @@ func (c *Client) notAPlaneError(resp *http.Response) error {
 		WithHint("the response may have come from a captive portal or proxy; open a web page in a browser, or ask your network administrator")
 }
 
-// DeletedError reports that a machine was deleted, when, and by whom. Requests about a deleted machine fail
-// with an error that wraps a DeletedError.
-type DeletedError struct{ Deleted wire.Deleted }
+// MachineDeletedError reports that a machine was deleted, when, and by whom. Requests about a deleted machine fail
+// with an error that wraps a MachineDeletedError.
+type MachineDeletedError struct{ Deleted wire.Deleted }
 
-func (e *DeletedError) Error() string {
+func (e *MachineDeletedError) Error() string {
 	d := e.Deleted
 	name := d.Machine
 	if d.Name != "" {
@@ -453,20 +453,20 @@ func (c *Client) refusalError(resp *http.Response, d wire.ErrorDetail) error {
 		e.Code, e.ExitStatus = wire.CodeLoginRequired, fault.NeedPerson
 		e.Msg = "the plane " + c.url + " does not accept this session or token: it is unknown or has expired"
 		e.Hint = "fleet login " + printable.ShellCommand(c.url)
-		if c.isAutomation {
+		if c.isAutomationToken {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
-		if token, ended := expiringToken(resp.Header); ended && c.isAutomation {
+		if token, ended := expiringToken(resp.Header); ended && c.isAutomationToken {
 			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Display()
-			e.Hint = RenewalHint(token)
+			e.Hint = TokenRenewalHint(token)
 		}
 	case http.StatusNotFound:
 		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
 	case http.StatusGone:
 		e.ExitStatus, e.Msg = fault.NotFound, "the plane responded: "+msg
 		if d.Deleted != nil {
-			gone := &DeletedError{*d.Deleted}
+			gone := &MachineDeletedError{*d.Deleted}
 			e.Msg, e.Err = gone.Error(), gone
 		}
 	case http.StatusForbidden, http.StatusConflict:

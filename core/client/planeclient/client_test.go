@@ -151,7 +151,7 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 			t.Errorf("%d: hint %q", tt.status, fault.Of(err).Hint)
 		}
 
-		var gone *DeletedError
+		var gone *MachineDeletedError
 		if errors.As(err, &gone) != (tt.status == 410) {
 			t.Errorf("%d: refusal: got %v, want a deleted machine only for status 410", tt.status, err)
 		}
@@ -180,7 +180,7 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write([]byte(`{"name":"`))
-		for range maxAnswer/1024 + 10 {
+		for range maxResponseBytes/1024 + 10 {
 			w.Write([]byte(strings.Repeat("x", 1024)))
 		}
 	})
@@ -251,7 +251,7 @@ func TestSilentServerTimesOut(t *testing.T) {
 		t.Fatalf("Version: got %v, want a fault with exit fault.Unreachable", err)
 	}
 
-	if _, err = VerifyPin(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).ExitStatus != fault.Unreachable {
+	if _, err = FetchPinnedRoot(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).ExitStatus != fault.Unreachable {
 		t.Fatalf("VerifyPin: got %v, want exit fault.Unreachable", err)
 	}
 }
@@ -262,7 +262,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 		w.Write([]byte(`{"schema":"fleet.version/v1","version":"1"}`))
 	})
 
-	roots, err := VerifyPin(t.Context(), url, ca.Pin(authority.Root))
+	roots, err := FetchPinnedRoot(t.Context(), url, ca.Pin(authority.Root))
 	if err != nil || roots != pemOf(authority.Root) {
 		t.Fatalf("VerifyPin: got roots %v, error %v; want the pinned root", roots, err)
 	}
@@ -278,13 +278,13 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	other := sha256.Sum256([]byte("another"))
-	_, err = VerifyPin(t.Context(), url, fmt.Sprintf("sha256:%x", other))
+	_, err = FetchPinnedRoot(t.Context(), url, fmt.Sprintf("sha256:%x", other))
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.ExitStatus != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
 		t.Fatalf("VerifyPin: got %v, want plane_pin_mismatch naming the actual pin", err)
 	}
 
 	for _, bad := range []string{"", "sha256:", "sha256:zz", "md5:00", strings.Repeat("0", 64)} {
-		if _, err = VerifyPin(t.Context(), url, bad); fault.Of(err).ExitStatus != fault.Usage {
+		if _, err = FetchPinnedRoot(t.Context(), url, bad); fault.Of(err).ExitStatus != fault.Usage {
 			t.Errorf("%q: VerifyPin: got %v, want exit fault.Usage", bad, err)
 		}
 	}
@@ -325,7 +325,7 @@ func TestInspectedConnectionNamesIssuer(t *testing.T) {
 	defer c.Close()
 
 	_, requestErr := c.Version(t.Context())
-	_, loginErr := VerifyPin(t.Context(), inspector.URL, ca.Pin(authority.Root))
+	_, loginErr := FetchPinnedRoot(t.Context(), inspector.URL, ca.Pin(authority.Root))
 
 	const want = `issued by "O=Acme Co"; if the network uses TLS inspection`
 	for code, err := range map[string]error{"plane_untrusted": requestErr, "plane_pin_mismatch": loginErr} {

@@ -11,32 +11,32 @@ import (
 	"fleet.example/fleet/core/protocol/alpn"
 )
 
-// maxConnections is the maximum number of planes in a Connections pool.
-const maxConnections = 16
+// maxPooledPlanes is the maximum number of planes in a TransportPool pool.
+const maxPooledPlanes = 16
 
-// Connections is a pool of connections to planes, for use by a process that runs many commands. Two clients
+// TransportPool is a pool of connections to planes, for use by a process that runs many commands. Two clients
 // share a connection if they have the same URL and verify the plane with the same root certificates. They do
 // not share tokens: every request contains the token of its client. An idle connection is closed after 90
 // seconds of wall clock time, so stale connections are not reused after the computer wakes from sleep. The
 // zero value is ready to use.
-type Connections struct {
+type TransportPool struct {
 	mu         sync.Mutex
 	transports map[string]*http.Transport // keyed by plane URL and root certificates
 }
 
-type connectionsKey struct{}
+type transportPoolKey struct{}
 
-// With returns a context that carries this pool. Pass it as Options.Context to make a client use the pool.
-func (k *Connections) With(ctx context.Context) context.Context {
-	return context.WithValue(ctx, connectionsKey{}, k)
+// NewContext returns a context that carries this pool. Pass it as Options.PoolContext to make a client use the pool.
+func (k *TransportPool) NewContext(ctx context.Context) context.Context {
+	return context.WithValue(ctx, transportPoolKey{}, k)
 }
 
-// transport returns the HTTP transport for a client. `kept` reports whether the transport is shared with other
+// pooledTransport returns the HTTP transport for a client. `kept` reports whether the transport is shared with other
 // clients.
-func transport(ctx context.Context, url, roots string, create func() *http.Transport) (t *http.Transport, kept bool) {
-	var k *Connections
+func pooledTransport(ctx context.Context, url, roots string, create func() *http.Transport) (t *http.Transport, kept bool) {
+	var k *TransportPool
 	if ctx != nil {
-		k, _ = ctx.Value(connectionsKey{}).(*Connections)
+		k, _ = ctx.Value(transportPoolKey{}).(*TransportPool)
 	}
 	if k == nil {
 		return create(), false
@@ -50,7 +50,7 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 		return t, true
 	}
 
-	if len(k.transports) >= maxConnections { // empty the pool: most entries are stale, and the rest are recreated on demand
+	if len(k.transports) >= maxPooledPlanes { // empty the pool: most entries are stale, and the rest are recreated on demand
 		for _, t := range k.transports {
 			t.CloseIdleConnections()
 		}
@@ -69,10 +69,10 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 // the request on a new connection.
 const hedgeDelay = time.Second
 
-// send sends a request. The network may have silently dropped a shared connection while it was idle. If a GET request
+// sendHedged sends a request. The network may have silently dropped a shared connection while it was idle. If a GET request
 // on a reused connection gets no response within hedgeDelay, send repeats it on a new connection, and returns
 // whichever response arrives first.
-func (c *Client) send(req *http.Request) (*http.Response, error) {
+func (c *Client) sendHedged(req *http.Request) (*http.Response, error) {
 	if !c.sharesTransport || req.Method != http.MethodGet {
 		return c.http.Do(req)
 	}

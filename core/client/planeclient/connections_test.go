@@ -27,9 +27,9 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 		json.NewEncoder(w).Encode(wire.Version{Schema: wire.SchemaVersion, Version: "1"})
 	})
 
-	var kept Connections
+	var kept TransportPool
 	ask := func(roots, token string) error {
-		c, err := New(Options{URL: url, RootsPEM: roots, Token: secret.FromString(token), Context: kept.With(t.Context())})
+		c, err := New(Options{URL: url, RootsPEM: roots, Token: secret.FromString(token), PoolContext: kept.NewContext(t.Context())})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 	defer c.Close()
 
 	for range 2 {
-		if err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
+		if err := fetchRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
 			read <- struct{}{}
 			return nil
 		}); err != nil {
@@ -88,11 +88,11 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 }
 
 func TestOldPlanesMakeRoomForNewOnes(t *testing.T) {
-	var kept Connections
-	ctx, create := kept.With(t.Context()), func() *http.Transport { return &http.Transport{} }
-	for i := range 3 * maxConnections {
-		first, _ := transport(ctx, strconv.Itoa(i), "", create)
-		if second, _ := transport(ctx, strconv.Itoa(i), "", create); first != second || len(kept.transports) > maxConnections {
+	var kept TransportPool
+	ctx, create := kept.NewContext(t.Context()), func() *http.Transport { return &http.Transport{} }
+	for i := range 3 * maxPooledPlanes {
+		first, _ := pooledTransport(ctx, strconv.Itoa(i), "", create)
+		if second, _ := pooledTransport(ctx, strconv.Itoa(i), "", create); first != second || len(kept.transports) > maxPooledPlanes {
 			t.Fatalf("plane %d: shared: %v; %d planes are kept", i, first == second, len(kept.transports))
 		}
 	}
@@ -109,8 +109,8 @@ func TestSilentSharedConnectionIsReplaced(t *testing.T) {
 		json.NewEncoder(w).Encode(wire.Version{Schema: wire.SchemaVersion, Version: "1"})
 	})
 
-	var kept Connections
-	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Context: kept.With(t.Context())})
+	var kept TransportPool
+	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), PoolContext: kept.NewContext(t.Context())})
 	if err != nil {
 		t.Fatal(err)
 	}

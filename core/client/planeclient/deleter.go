@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Deleter batches concurrent Delete calls into one request. A Delete call leaves nothing queued: once it has
+// BatchDeleter batches concurrent Delete calls into one request. A Delete call leaves nothing queued: once it has
 // returned, no further request is sent for its machine. All calls must use the same context.
-type Deleter struct {
+type BatchDeleter struct {
 	client             *Client
 	singleRequestSlots chan struct{} // semaphore that limits concurrent single-machine requests
 	sendMu             sync.Mutex    // held while a batch is being sent
@@ -27,13 +27,13 @@ type deleteBatch struct {
 	err    error
 }
 
-// Deleter returns a Deleter for one command.
-func (c *Client) Deleter() *Deleter {
-	return &Deleter{client: c, singleRequestSlots: make(chan struct{}, 16)}
+// NewBatchDeleter returns a Deleter for one command.
+func (c *Client) NewBatchDeleter() *BatchDeleter {
+	return &BatchDeleter{client: c, singleRequestSlots: make(chan struct{}, 16)}
 }
 
 // Delete deletes a machine like Client.Delete, but may share one request with concurrent calls.
-func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
+func (d *BatchDeleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
 	d.mu.Lock()
 	if d.pendingBatch == nil || len(d.pendingBatch.ids) == wire.MaxDeletions {
 		d.pendingBatch = &deleteBatch{}
@@ -56,7 +56,7 @@ func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, err
 	return d.client.Delete(ctx, id)
 }
 
-func (d *Deleter) send(ctx context.Context, group *deleteBatch) {
+func (d *BatchDeleter) send(ctx context.Context, group *deleteBatch) {
 	d.sendMu.Lock()
 	defer d.sendMu.Unlock()
 

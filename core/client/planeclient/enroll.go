@@ -30,7 +30,7 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	a.URL = c.rebaseURL(a.URL)
 	code, ok := wire.NormalizeCode(a.Code)
 	if !ok {
-		return a, c.incompleteError()
+		return a, c.incompleteResponseError()
 	}
 
 	a.Code = wire.FormatCode(code)
@@ -71,34 +71,34 @@ func (c *Client) EnrollmentByCode(ctx context.Context, code string) (wire.Enroll
 	return request[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
 }
 
-// Approve admits the machine whose enrollment request has this code.
-func (c *Client) Approve(ctx context.Context, r wire.CodeRequest) (wire.Enrolled, error) {
+// ApproveEnrollment admits the machine whose enrollment request has this code.
+func (c *Client) ApproveEnrollment(ctx context.Context, r wire.CodeRequest) (wire.Enrolled, error) {
 	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentApprove, r)
 }
 
-// Deny refuses the enrollment request with this code.
-func (c *Client) Deny(ctx context.Context, code string) (wire.Enrolled, error) {
+// DenyEnrollment refuses the enrollment request with this code.
+func (c *Client) DenyEnrollment(ctx context.Context, code string) (wire.Enrolled, error) {
 	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
 }
 
-// EnrollImage asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an
+// RequestImageEnrollment asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an
 // approval admits.
-func (c *Client) EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (a wire.EnrollPollAnswer, err error) {
+func (c *Client) RequestImageEnrollment(ctx context.Context, credential secret.Text, r wire.ImageRequest) (a wire.EnrollPollAnswer, err error) {
 	err = c.WithToken(credential).do(ctx, "POST", wire.PathEnrollImage, r, &a)
 	if err != nil && fault.Of(err).Code == wire.CodeLoginRequired {
-		return a, ErrNoApprovals
+		return a, ErrGateTokenRequired
 	}
-	return a, explainNoImages(err)
+	return a, explainImagesUnsupported(err)
 }
 
-// ImageRequests returns the requests of the copies of images that wait now.
-func (c *Client) ImageRequests(ctx context.Context) (a wire.ImageRequests, err error) {
+// PendingImageRequests returns the requests of the copies of images that wait now.
+func (c *Client) PendingImageRequests(ctx context.Context) (a wire.ImageRequests, err error) {
 	err = c.do(ctx, "GET", wire.PathImageRequests, nil, &a)
-	return a, explainNoImages(err)
+	return a, explainImagesUnsupported(err)
 }
 
-// Readmissions returns the requests of machines that ask for their former IDs. The plane has not verified them.
-func (c *Client) Readmissions(ctx context.Context) (wire.Readmissions, error) {
+// ReadmissionRequests returns the requests of machines that ask for their former IDs. The plane has not verified them.
+func (c *Client) ReadmissionRequests(ctx context.Context) (wire.Readmissions, error) {
 	list, err := request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
 	if fault.CodeOf(err) == wire.CodeNotFound {
 		return list, tooold.Plane("to admit a machine again")
@@ -106,7 +106,7 @@ func (c *Client) Readmissions(ctx context.Context) (wire.Readmissions, error) {
 	return list, err
 }
 
-func explainNoImages(err error) error {
+func explainImagesUnsupported(err error) error {
 	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
 		return tooold.Plane("for disk images")
 	}

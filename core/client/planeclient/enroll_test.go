@@ -32,7 +32,7 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 		{"/approve?x=" + strings.Repeat("a", 3000), ""}, // no QR code can hold it
 	} {
 		link, code = x.link, "abcd efgh"
-		l, err := c.WebLink(t.Context())
+		l, err := c.CreateSignInLink(t.Context())
 		if err != nil || l.URL != c.URL()+x.path {
 			t.Errorf("%s: the link is %s, %v", x.link, l.URL, err)
 		}

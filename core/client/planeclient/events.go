@@ -23,7 +23,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		case err != nil:
 			return all, err
 		case page.MachinesCovered < min(1, len(asked)), page.MachinesCovered > len(asked):
-			return all, c.incompleteError()
+			return all, c.incompleteResponseError()
 		}
 
 		all.RecordedSince = page.RecordedSince
@@ -40,7 +40,7 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 			}
 		}
 
-		if err := checkMemory(memory, "select fewer machines or a shorter time range"); err != nil {
+		if err := checkListMemory(memory, "select fewer machines or a shorter time range"); err != nil {
 			return all, err
 		}
 		ids = ids[page.MachinesCovered:]

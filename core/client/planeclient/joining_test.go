@@ -26,11 +26,11 @@ func TestJoiningExcusesOnlyClockThatIsBehind(t *testing.T) { // R7
 				w.Write([]byte(`{"schema":"` + wire.SchemaVersion + `"}`))
 			})
 
-			if _, err := VerifyPin(t.Context(), url, ca.Pin(authority.Root)); (err == nil) != (c.planeAhead > 0) {
+			if _, err := FetchPinnedRoot(t.Context(), url, ca.Pin(authority.Root)); (err == nil) != (c.planeAhead > 0) {
 				t.Errorf("the pin: %v", err)
 			}
 
-			client, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Joining: c.joining})
+			client, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), IsJoiningMachine: c.joining})
 			if err != nil {
 				t.Fatal(err)
 			}

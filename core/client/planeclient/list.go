@@ -20,7 +20,7 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
 		memory += size
 		all = append(all, one)
-		return checkMemory(memory, selectFewerHint)
+		return checkListMemory(memory, selectFewerHint)
 	})
 	if err != nil {
 		return wire.Machines{}, err
@@ -31,8 +31,8 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	return m, nil
 }
 
-// NamesAndIDs returns only the names and IDs of the machines that the filter selects.
-func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []wire.MachineSortKey, err error) {
+// MachineNamesAndIDs returns only the names and IDs of the machines that the filter selects.
+func (c *Client) MachineNamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []wire.MachineSortKey, err error) {
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
@@ -40,7 +40,7 @@ func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []w
 			Name: strings.Clone(m.Name),
 			ID:   strings.Clone(m.ID),
 		}) // clone the strings, so that they do not keep the whole JSON row in memory
-		return checkMemory(memory, selectFewerHint)
+		return checkListMemory(memory, selectFewerHint)
 	})
 	return all, err
 }
@@ -84,16 +84,16 @@ func (c *Client) EachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	})
 }
 
-// sortMemory is the memory limit, in bytes, for sorting machines locally when the plane is too old to sort
+// maxSortBytes is the memory limit, in bytes, for sorting machines locally when the plane is too old to sort
 // them.
-const sortMemory = 256 << 20
+const maxSortBytes = 256 << 20
 
 // machinePage is one fetched page of the machine list.
 type machinePage struct {
 	wire.Machines
-	memoryBytes int // approximate size of the page in memory, in bytes
-	elapsed     time.Duration
-	err         error
+	memoryBytes   int // approximate size of the page in memory, in bytes
+	fetchDuration time.Duration
+	err           error
 }
 
 // eachMachinePage fetches the next page while each() handles the current one. Time spent in each(), for example while it
@@ -103,7 +103,7 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 		one := f
 		one.Match = f.Names
 		query, _ := machineQueries(one)
-		page := c.fetchPage(ctx, one, query, listTimeout, nil)
+		page := c.fetchMachinePage(ctx, one, query, listTimeout, nil)
 		if page.err != nil {
 			return page.err
 		}
@@ -122,9 +122,9 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 	defer cancel()
 
 	basic, full := machineQueries(f)
-	page := c.fetchPage(ctx, f, full, listTimeout, each)
+	page := c.fetchMachinePage(ctx, f, full, listTimeout, each)
 	if e := fault.Of(page.err); e != nil && e.ExitStatus == fault.Usage && page.Schema == "" && len(full) > len(basic) {
-		page = c.fetchPage(ctx, f, basic, listTimeout, each) // an older plane refuses unknown parameters
+		page = c.fetchMachinePage(ctx, f, basic, listTimeout, each) // an older plane refuses unknown parameters
 	}
 
 	var after wire.MachineSortKey
@@ -139,9 +139,9 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
 		}
 
-		after, left = next, left-current.elapsed
+		after, left = next, left-current.fetchDuration
 		full.Set("after", current.Next)
-		ahead.Go(func() { page = c.fetchPage(ctx, f, full, left, nil) })
+		ahead.Go(func() { page = c.fetchMachinePage(ctx, f, full, left, nil) })
 		if err := each(current); err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (c *Client) eachMachinePage(ctx context.Context, f wire.MachineFilter, each
 // and the filters that only newer planes support.
 func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	basic, full = url.Values{}, url.Values{}
-	selector, _, _ := wire.SplitSelector(f.Selector) // fetchPage reports the error
+	selector, _, _ := wire.SplitSelector(f.Selector) // fetchMachinePage reports the error
 	for k, v := range map[string]string{
 		"match": f.Match, "selector": selector, "presence": f.Presence,
 		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
@@ -182,10 +182,10 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	return basic, full
 }
 
-// fetchPage sends one request. If an older plane answers with a list that exceeds sortMemory, fetchPage splits
+// fetchMachinePage sends one request. If an older plane answers with a list that exceeds maxSortBytes, fetchMachinePage splits
 // the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
-// the response must fit within maxPage.
-func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
+// the response must fit within maxPageBytes.
+func (c *Client) fetchMachinePage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
 	local, err := newLocalFilter(f)
 	if err != nil {
 		return &machinePage{err: err}
@@ -200,20 +200,20 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		*list = make([]wire.Machine, 0, wire.MaxPage)
 	}
 
-	p.err = decodeRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
+	p.err = fetchRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
 		if !hasRequiredFields(&m) {
-			return c.incompleteError()
+			return c.incompleteResponseError()
 		}
 		if selected, err := local.match(&m); !selected {
 			return err
 		}
 
 		*list = append(*list, m)
-		p.memoryBytes += memoryOf(&m, size)
-		if p.memoryBytes > maxPage && (p.Paged || overflow == nil) {
-			return tooLargeError("a page of the plane's list", maxPage)
+		p.memoryBytes += estimateMemoryBytes(&m, size)
+		if p.memoryBytes > maxPageBytes && (p.Paged || overflow == nil) {
+			return tooLargeError("a page of the plane's list", maxPageBytes)
 		}
-		if p.memoryBytes < sortMemory {
+		if p.memoryBytes < maxSortBytes {
 			return nil
 		}
 
@@ -224,11 +224,11 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	})
 
 	SortMachines(*list)
-	p.elapsed = time.Since(began)
+	p.fetchDuration = time.Since(began)
 	return p
 }
 
-// memoryOf estimates how many bytes m occupies in memory. `size` is the length of its JSON.
-func memoryOf(m *wire.Machine, size int) int {
+// estimateMemoryBytes estimates how many bytes m occupies in memory. `size` is the length of its JSON.
+func estimateMemoryBytes(m *wire.Machine, size int) int {
 	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)+len(m.Agent.Plugins)) + 16*len(m.Agent.Answers)
 }

@@ -27,7 +27,7 @@ func TestResolveRefusesAnotherMachine(t *testing.T) {
 	for word, ok := range map[string]bool{"web": true, oneID: true, "db": false, otherID: false} {
 		doc := fmt.Sprintf(`{"schema":%q,"found":[{"word":%q,"machine":{"id":%q,"name":"web"}}]}`, wire.SchemaResolved, word, oneID)
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(doc)}}
-		if _, err := c.Resolve(t.Context(), []string{word}); (err == nil) != ok {
+		if _, err := c.ResolveMachines(t.Context(), []string{word}); (err == nil) != ok {
 			t.Errorf("%s: Resolve: got %v, want an error only for another machine", word, err)
 		}
 	}
@@ -50,7 +50,7 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 			}
 		}
 		json.NewEncoder(w).Encode(doc)
-	}).Deleter()
+	}).NewBatchDeleter()
 
 	var group sync.WaitGroup
 	defer group.Wait()

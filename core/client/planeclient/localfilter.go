@@ -14,13 +14,13 @@ import (
 // localFilter is the part of a filter that the client applies, because some or all planes do not.
 type localFilter struct {
 	wire.MachineFilter
-	facts, releases wire.Selector
-	sets            []wire.LabelSet
-	names, except   nameset.Set
+	facts, releases      wire.Selector
+	labelSets            []wire.LabelSet
+	names, excludedNames nameset.Set
 }
 
 func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
-	l := &localFilter{MachineFilter: f, names: nameset.NewSet(strings.Fields(f.Names)), except: nameset.NewSet(strings.Fields(f.Except))}
+	l := &localFilter{MachineFilter: f, names: nameset.NewSet(strings.Fields(f.Names)), excludedNames: nameset.NewSet(strings.Fields(f.Except))}
 	var err error
 	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
 		return nil, fault.Usagef("--fact: %s", err)
@@ -29,7 +29,7 @@ func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
 	if l.releases, err = wire.ParseReleaseConditions(f.Releases); err != nil {
 		return nil, fault.Usagef("--release: %s", err)
 	}
-	if _, l.sets, err = wire.SplitSelector(f.Selector); err != nil {
+	if _, l.labelSets, err = wire.SplitSelector(f.Selector); err != nil {
 		return nil, fault.Usagef("--selector: %s", err)
 	}
 
@@ -43,16 +43,16 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 		l.Owner != "" && m.Owner != l.Owner,
 		l.Readiness != "" && m.Readiness.State != l.Readiness,
 		l.Names != "" && !l.names.Has(m.Name, m.ID),
-		l.except.Has(m.Name, m.ID),
+		l.excludedNames.Has(m.Name, m.ID),
 		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Negated }),
-		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
+		slices.ContainsFunc(l.labelSets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
 		return false, nil
 	}
 
 	var unknown error
 	for _, condition := range l.facts {
 		switch {
-		case mayBeAlteredFrom(m.Facts[condition.Key], condition.Value):
+		case mayBeRedactedFrom(m.Facts[condition.Key], condition.Value):
 			unknown = fault.New(fault.Usage, "fact_hidden",
 				"cannot tell whether the fact %s of %s is %q, because the plane hides values that look like network addresses",
 				condition.Key, cmp.Or(m.Name, m.ID), condition.Value).
@@ -65,7 +65,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	return unknown == nil, unknown
 }
 
-// mayBeAlteredFrom reports whether the plane may have made the stored value of a fact out of this one (R18).
-func mayBeAlteredFrom(stored, value string) bool {
+// mayBeRedactedFrom reports whether the plane may have made the stored value of a fact out of this one (R18).
+func mayBeRedactedFrom(stored, value string) bool {
 	return stored != value && (stored == redact.Addresses(value) || (stored == redact.Placeholder && redact.LooksLikeAddress(value)))
 }

@@ -38,8 +38,8 @@ func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
 	return request[wire.Whoami](ctx, c, "GET", wire.PathWhoami, nil)
 }
 
-// WebLink returns a single-use link that signs the person in to the plane's web pages.
-func (c *Client) WebLink(ctx context.Context) (wire.WebLink, error) {
+// CreateSignInLink returns a single-use link that signs the person in to the plane's web pages.
+func (c *Client) CreateSignInLink(ctx context.Context) (wire.WebLink, error) {
 	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
 		l.URL = c.rebaseURL(l.URL)

@@ -21,11 +21,11 @@ func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEs
 // another machine, because fleet could otherwise run the person's next command on that machine.
 func (c *Client) requestMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
 	m, err := request[wire.Machine](ctx, c, method, machinePath(id)+action, in)
-	return m, c.checkMachine(id, m.ID, err)
+	return m, c.checkMachineIDMatches(id, m.ID, err)
 }
 
-func (c *Client) checkMachine(asked, got string, err error) error {
-	var gone *DeletedError
+func (c *Client) checkMachineIDMatches(asked, got string, err error) error {
+	var gone *MachineDeletedError
 	if errors.As(err, &gone) { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
 		got = gone.Deleted.Machine
 	}
@@ -36,7 +36,7 @@ func (c *Client) checkMachine(asked, got string, err error) error {
 }
 
 // Machine returns one machine by its ID. If the machine was deleted, the error wraps a
-// *DeletedError.
+// *MachineDeletedError.
 func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
 	return c.requestMachine(ctx, "GET", id, "", nil)
 }
@@ -46,12 +46,12 @@ func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
 func (c *Client) MachineAndPollInterval(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	resp, err := c.open(ctx, "GET", machinePath(id), nil)
+	resp, err := c.openWithRelogin(ctx, "GET", machinePath(id), nil)
 	if err == nil {
 		pollInterval, _ = time.ParseDuration(resp.Header.Get(wire.HeaderPolling) + "s")
-		err = c.decode(ctx, resp, maxAnswer, &m)
+		err = c.decode(ctx, resp, maxResponseBytes, &m)
 	}
-	return m, pollInterval, c.checkMachine(id, m.ID, err)
+	return m, pollInterval, c.checkMachineIDMatches(id, m.ID, err)
 }
 
 // Rename sets the display name of a machine.
@@ -59,32 +59,32 @@ func (c *Client) Rename(ctx context.Context, id, name string) (wire.Machine, err
 	return c.requestMachine(ctx, "POST", id, "/rename", wire.RenameRequest{Name: name})
 }
 
-// Label sets and removes labels of a machine.
-func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wire.Machine, error) {
+// UpdateLabels sets and removes labels of a machine.
+func (c *Client) UpdateLabels(ctx context.Context, id string, r wire.LabelRequest) (wire.Machine, error) {
 	return c.requestMachine(ctx, "POST", id, "/labels", r)
 }
 
-// QueueRequest queues a request for a machine. The plane delivers it at the machine's next check-in. `kind` is one of the
+// QueueMachineRequest queues a request for a machine. The plane delivers it at the machine's next check-in. `kind` is one of the
 // wire.Request constants.
-func (c *Client) QueueRequest(ctx context.Context, id, kind string) (wire.Machine, error) {
+func (c *Client) QueueMachineRequest(ctx context.Context, id, kind string) (wire.Machine, error) {
 	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
 }
 
-// AskForLog asks a machine to upload the last lines of its log.
-func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Machine, error) {
+// RequestLogUpload asks a machine to upload the last lines of its log.
+func (c *Client) RequestLogUpload(ctx context.Context, id string, lines int) (wire.Machine, error) {
 	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
 }
 
-// Log returns the machine's most recently uploaded log.
-func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
+// LastUploadedLog returns the machine's most recently uploaded log.
+func (c *Client) LastUploadedLog(ctx context.Context, id string) (wire.Log, error) {
 	log, err := request[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
-	return log, c.checkMachine(id, log.Machine, err)
+	return log, c.checkMachineIDMatches(id, log.Machine, err)
 }
 
-// AskToRotate asks a machine to rotate its credential. If a rotation request is already pending, the plane
+// RequestCredentialRotation asks a machine to rotate its credential. If a rotation request is already pending, the plane
 // keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` is "bearer" or
 // "mtls", or "" to keep the current credential kind.
-func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
+func (c *Client) RequestCredentialRotation(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
 	return c.requestMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
 }
 
@@ -92,11 +92,11 @@ func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Dura
 // be admitted again.
 func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
 	a, err := request[wire.DeleteAnswer](ctx, c, "DELETE", machinePath(id), nil)
-	return a, c.checkMachine(id, a.Machine, err)
+	return a, c.checkMachineIDMatches(id, a.Machine, err)
 }
 
-// Transfer changes a machine's owner.
-func (c *Client) Transfer(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
+// TransferMachine changes a machine's owner.
+func (c *Client) TransferMachine(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
 	m, err := requestSigned[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
-	return m, c.checkMachine(id, m.ID, err)
+	return m, c.checkMachineIDMatches(id, m.ID, err)
 }

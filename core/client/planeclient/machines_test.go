@@ -27,7 +27,7 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 			"rename": func(ctx context.Context) error { _, err := c.Rename(ctx, oneID, "web"); return err },
 			"delete": func(ctx context.Context) error { _, err := c.Delete(ctx, oneID); return err },
 			"transfer": func(ctx context.Context) error {
-				_, err := c.Transfer(ctx, oneID, wire.TransferRequest{To: "mo"})
+				_, err := c.TransferMachine(ctx, oneID, wire.TransferRequest{To: "mo"})
 				return err
 			},
 			"list": func(ctx context.Context) error { _, err := c.Machines(ctx, wire.MachineFilter{}); return err },
@@ -48,7 +48,7 @@ func TestDeletionOfAnotherMachineIsRefused(t *testing.T) {
 		fmt.Fprintf(w, `{"error":{"code":"deleted","deleted":{"machine":%q}}}`, otherID)
 	})
 
-	var gone *DeletedError
+	var gone *MachineDeletedError
 	if _, err := c.Machine(t.Context(), oneID); errors.As(err, &gone) || fault.Of(err).Code != "not_a_plane" {
 		t.Errorf("Machine: got %v, want not_a_plane rather than a deletion", err)
 	}

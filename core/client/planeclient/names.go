@@ -10,15 +10,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Names returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
+// CompleteMachineNames returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
 // dropped, so the result is safe to use in a shell. Older planes answer with wire.CodeNotFound.
-func (c *Client) Names(ctx context.Context, prefix string) (wire.Words, error) {
+func (c *Client) CompleteMachineNames(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.fetchCompletions(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
 }
 
-// Labels returns the label keys that start with prefix. If prefix contains "=", it returns KEY=VALUE pairs
-// instead. The same limits apply as for Names.
-func (c *Client) Labels(ctx context.Context, prefix string) (wire.Words, error) {
+// CompleteLabels returns the label keys that start with prefix. If prefix contains "=", it returns KEY=VALUE pairs
+// instead. The same limits apply as for CompleteMachineNames.
+func (c *Client) CompleteLabels(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.fetchCompletions(ctx, wire.PathLabels, prefix, func(word string) bool {
 		key, value, _ := strings.Cut(word, "=")
 		return wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
@@ -31,16 +31,16 @@ func (c *Client) fetchCompletions(ctx context.Context, path, prefix string, vali
 	return w, err
 }
 
-// Resolve looks up many machines at once. Each word is an ID, a name or a name prefix. The result contains
+// ResolveMachines looks up many machines at once. Each word is an ID, a name or a name prefix. The result contains
 // only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolve words.
 // Older planes answer with wire.CodeNotFound.
-func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
+func (c *Client) ResolveMachines(ctx context.Context, words []string) (map[string]wire.Machine, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found, memory := make(map[string]wire.Machine, len(words)), 0
 	for part := range slices.Chunk(words, wire.MaxResolve) {
-		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
+		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
 		if err != nil {
 			return nil, err
 		}
@@ -48,11 +48,11 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			m := r.Machine
 			if fits := m.ID == r.Word || (!wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word)); !fits || !hasRequiredFields(&m) {
-				return c.incompleteError()
+				return c.incompleteResponseError()
 			}
 			found[r.Word] = m
-			memory += memoryOf(&m, size)
-			return checkMemory(memory, "specify fewer machines")
+			memory += estimateMemoryBytes(&m, size)
+			return checkListMemory(memory, "specify fewer machines")
 		})
 		if err != nil {
 			return nil, err
@@ -67,44 +67,44 @@ func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
 	return request[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
 }
 
-// Signers returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
+// ReportedSigners returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
 // that the plane does not know. Older planes answer with wire.CodeBadRequest or wire.CodeNotFound.
-func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.MachineSigners, error) {
-	return c.signers(ctx, ids, "")
+func (c *Client) ReportedSigners(ctx context.Context, ids []string) (map[string]wire.MachineSigners, error) {
+	return c.fetchReportedSigners(ctx, ids, "")
 }
 
-// SignersWithNewerList is like Signers, but omits the machines whose list of members has at most this number. Older planes omit none.
+// SignersWithNewerList is like ReportedSigners, but omits the machines whose list of members has at most this number. Older planes omit none.
 // The result can have further machines.
 func (c *Client) SignersWithNewerList(ctx context.Context, ids []string, number int64) (map[string]wire.MachineSigners, error) {
 	const maxNamedIDs = 100
 	query := "?list_above=" + strconv.FormatInt(number, 10)
 	if len(ids) > maxNamedIDs {
-		if all, err := c.signers(ctx, []string{"*"}, query); err == nil { // an older plane refuses the word
+		if all, err := c.fetchReportedSigners(ctx, []string{"*"}, query); err == nil { // an older plane refuses the word
 			return all, nil
 		}
 	}
-	return c.signers(ctx, ids, query)
+	return c.fetchReportedSigners(ctx, ids, query)
 }
 
-func (c *Client) signers(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
+func (c *Client) fetchReportedSigners(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	found := make(map[string]wire.MachineSigners, len(ids))
 	memory := 0
 	for part := range slices.Chunk(ids, wire.MaxResolve) {
-		resp, err := c.open(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, Signers: true})
+		resp, err := c.openWithRelogin(ctx, "POST", wire.PathResolve+query, wire.ResolveRequest{Words: part, Signers: true})
 		if err != nil {
 			return nil, err
 		}
 
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			if r.Machine.ID != r.Word || r.Signers == nil {
-				return c.incompleteError()
+				return c.incompleteResponseError()
 			}
 			found[r.Word] = *r.Signers
-			memory += memoryOf(&r.Machine, size)
-			return checkMemory(memory, "specify fewer machines")
+			memory += estimateMemoryBytes(&r.Machine, size)
+			return checkListMemory(memory, "specify fewer machines")
 		})
 		if err != nil {
 			return nil, err

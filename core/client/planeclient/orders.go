@@ -36,8 +36,8 @@ func (c *Client) CancelOrder(ctx context.Context, machine, id string) (Unverifie
 	return c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
 }
 
-// CancelOutdated is like CancelOrder, and gives the order the code wire.OrderOutdated.
-func (c *Client) CancelOutdated(ctx context.Context, machine, id string) error {
+// CancelOrderAsOutdated is like CancelOrder, and gives the order the code wire.OrderOutdated.
+func (c *Client) CancelOrderAsOutdated(ctx context.Context, machine, id string) error {
 	_, err := c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", wire.OrderCancellation{Outdated: true}, machine, id)
 	return err
 }
@@ -52,28 +52,28 @@ func (c *Client) requestOrder(ctx context.Context, method, path string, in any, 
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	if err != nil {
-		return none, c.explainNoOrders(ctx, err)
+		return none, c.explainOrdersUnsupported(ctx, err)
 	}
 
 	clearLocalFields(&o)
 	return Unverified[wire.OrderRecord]{o}, nil
 }
 
-// explainNoOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
+// explainOrdersUnsupported replaces a "not found" error with a clearer one if the plane is too old to support orders.
 // Otherwise it returns err unchanged.
-func (c *Client) explainNoOrders(ctx context.Context, err error) error {
+func (c *Client) explainOrdersUnsupported(ctx context.Context, err error) error {
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
 		return err
 	}
-	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error {
+	if _, lerr := c.fetchOrdersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error {
 		return nil
 	}); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
 		return err
 	}
-	return errNoOrders(c.url)
+	return ordersUnsupportedError(c.url)
 }
 
-func errNoOrders(url string) error {
+func ordersUnsupportedError(url string) error {
 	return fault.New(fault.Refused, "no_orders", "the plane %s is too old to support orders", url).WithHint("ask the plane's operator to update planed")
 }
 
@@ -84,11 +84,11 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 	defer cancel()
 
 	for before := uint64(math.MaxUint64); ; {
-		next, err := c.ordersPage(ctx, f, each)
+		next, err := c.fetchOrdersPage(ctx, f, each)
 		number, _ := strconv.ParseUint(next, 10, 64) // a malformed value gives 0 or MaxUint64; both are refused below
 		switch {
 		case err != nil && fault.Of(err).Code == wire.CodeNotFound:
-			return errNoOrders(c.url)
+			return ordersUnsupportedError(c.url)
 		case err != nil || next == "":
 			return err
 		case number == 0 || number >= before:
@@ -98,7 +98,7 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 	}
 }
 
-func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
+func (c *Client) fetchOrdersPage(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
 	q := url.Values{}
 	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.Batch, "after": f.After} {
 		if v != "" {
@@ -129,8 +129,8 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	}
 
 	var head wire.Orders
-	err = decodeRows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
-		if err := c.checkComplete(&o); err != nil {
+	err = fetchRows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
+		if err := c.checkRequiredFields(&o); err != nil {
 			return err
 		}
 		clearLocalFields(&o)
@@ -146,13 +146,13 @@ func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]w
 	err := c.EachOrder(ctx, f, func(o Unverified[wire.OrderRecord], size int) error {
 		memory += size
 		all = append(all, o.answer)
-		return checkMemory(memory, "select fewer orders, for example with --since, or print them with --jsonl")
+		return checkListMemory(memory, "select fewer orders, for example with --since, or print them with --jsonl")
 	})
 	return Unverified[[]wire.OrderRecord]{all}, err
 }
 
-// DismissOrders ends the attention that failed orders need, for everybody.
-func (c *Client) DismissOrders(ctx context.Context, d wire.Dismissal) (wire.Dismissed, error) {
+// DismissFailedOrders ends the attention that failed orders need, for everybody.
+func (c *Client) DismissFailedOrders(ctx context.Context, d wire.Dismissal) (wire.Dismissed, error) {
 	answer, err := request[wire.Dismissed](ctx, c, "POST", wire.PathOrderDismissals, d)
 	if fault.CodeOf(err) == wire.CodeNotFound {
 		err = tooold.Plane("to dismiss orders")

@@ -35,9 +35,9 @@ func (c *Client) UnlockPerson(ctx context.Context, name string) (wire.PersonChan
 	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock", struct{}{})
 }
 
-// UnlockPersonSince unlocks a person and removes the keys that were added since the given time, except those
+// UnlockAndRemoveNewKeys unlocks a person and removes the keys that were added since the given time, except those
 // whose fingerprints are in `keep`.
-func (c *Client) UnlockPersonSince(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
+func (c *Client) UnlockAndRemoveNewKeys(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
 	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, KeepKeys: keep})
 }
 
@@ -56,13 +56,13 @@ func (c *Client) RemovePerson(ctx context.Context, name string) (wire.PersonChan
 	return requestSigned[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)
 }
 
-// AddKey registers an SSH public key, in authorized_keys format, for a person.
-func (c *Client) AddKey(ctx context.Context, name, key string) (wire.PersonChanged, error) {
+// AddPersonKey registers an SSH public key, in authorized_keys format, for a person.
+func (c *Client) AddPersonKey(ctx context.Context, name, key string) (wire.PersonChanged, error) {
 	return requestSigned[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/keys", wire.KeyRequest{PublicKey: key})
 }
 
-// RemoveKey removes a key from a person, and ends the login sessions that were started with this
+// RemovePersonKey removes a key from a person, and ends the login sessions that were started with this
 // key.
-func (c *Client) RemoveKey(ctx context.Context, name, fingerprint string) (wire.PersonChanged, error) {
+func (c *Client) RemovePersonKey(ctx context.Context, name, fingerprint string) (wire.PersonChanged, error) {
 	return requestSigned[wire.PersonChanged](ctx, c, "DELETE", personPath(name)+"/keys/"+url.PathEscape(fingerprint), nil)
 }

@@ -39,28 +39,28 @@ func ParsePin(s string) ([sha256.Size]byte, error) {
 	return pin, nil
 }
 
-// VerifyPin connects to a plane for the first time, trusting only the pin (hash) of its root key. The plane's
-// certificate chain must include the pinned root, verify against it, and be valid for the URL's host. VerifyPin
+// FetchPinnedRoot connects to a plane for the first time, trusting only the pin (hash) of its root key. The plane's
+// certificate chain must include the pinned root, verify against it, and be valid for the URL's host. FetchPinnedRoot
 // returns the root certificate as PEM, for later connections.
-func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
-	return VerifyPinVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
+func FetchPinnedRoot(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
+	return FetchPinnedRootVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
 }
 
-// VerifyPinVia is like VerifyPin, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
-func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
-	rootsPEM, err = verifyPin(ctx, plane, pin, via, userALPN)
+// FetchPinnedRootVia is like FetchPinnedRoot, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
+func FetchPinnedRootVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
+	rootsPEM, err = fetchPinnedRoot(ctx, plane, pin, via, userALPN)
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" {
 		return rootsPEM, err
 	}
 	// A plane with --tls-cert presents the certificate of its own CA only on request.
-	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(userALPN, []string{cahint.Any}))
+	own, ownErr := fetchPinnedRoot(ctx, plane, pin, via, slices.Concat(userALPN, []string{cahint.Any}))
 	if ownErr != nil {
 		return "", err
 	}
 	return own, nil
 }
 
-func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protocols []string) (rootsPEM string, err error) {
+func fetchPinnedRoot(ctx context.Context, plane, pin string, via proxy.Setting, protocols []string) (rootsPEM string, err error) {
 	plane, err = wire.NormalizePlaneURL(plane)
 	if err != nil {
 		return "", fault.Usagef("%s", err)
@@ -80,7 +80,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 	}
 
 	var root atomic.Pointer[x509.Certificate]
-	t := via.Apply(&http.Transport{
+	t := via.ConfigureTransport(&http.Transport{
 		DialContext:            dialer.FromContextOr(&net.Dialer{Timeout: connectTimeout}),
 		TLSHandshakeTimeout:    connectTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
@@ -128,7 +128,7 @@ func verifyPinnedRoot(chain []*x509.Certificate, want [sha256.Size]byte, host st
 
 	if root == nil {
 		hint := "this may be a different server; compare the pin with the output of planed init"
-		if !planecert.IsFromPlane(chain[0]) {
+		if !planecert.HasPlaneIssuerName(chain[0]) {
 			hint = foreignIssuerHint(chain[0]) + "; otherwise " + hint
 		}
 

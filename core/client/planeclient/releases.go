@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// maxReleaseReport has room for 20,000 machines that each wait for ten releases, in bytes.
-const maxReleaseReport = 128 << 20
+// maxReleaseReportBytes has room for 20,000 machines that each wait for ten releases, in bytes.
+const maxReleaseReportBytes = 128 << 20
 
 // Releases returns what the plane knows of releases. It fails if the clock of this computer is wrong, because
 // the time orders versions.
@@ -25,10 +25,10 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	resp, err := c.open(ctx, "GET", wire.PathReleases, nil)
+	resp, err := c.openWithRelogin(ctx, "GET", wire.PathReleases, nil)
 	if err == nil {
-		clockErr := checkClock(resp.Header, time.Now())
-		err = c.decode(ctx, resp, maxReleaseReport, &report) // also with a wrong clock, because it closes the response
+		clockErr := checkClockSkew(resp.Header, time.Now())
+		err = c.decode(ctx, resp, maxReleaseReportBytes, &report) // also with a wrong clock, because it closes the response
 		err = cmp.Or(clockErr, err)
 	}
 	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
@@ -50,20 +50,20 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	return Unverified[wire.ReleaseReport]{report}, nil
 }
 
-// maxClockError is so small that a version from the fastest clock is not too far ahead for the slowest one.
-const maxClockError = wire.MaxOrderClockAhead / 2
+// maxClockSkew is so small that a version from the fastest clock is not too far ahead for the slowest one.
+const maxClockSkew = wire.MaxOrderClockAhead / 2
 
-// checkClock compares the time with that of a response.
-func checkClock(h http.Header, now time.Time) error {
+// checkClockSkew compares the time with that of a response.
+func checkClockSkew(h http.Header, now time.Time) error {
 	planes, err := http.ParseTime(h.Get("Date"))
-	if err != nil || now.Sub(planes).Abs() <= maxClockError {
+	if err != nil || now.Sub(planes).Abs() <= maxClockSkew {
 		return nil
 	}
 	return fault.New(fault.Refused, CodeClockWrong, "the local clock and the plane's clock disagree: it is %s here, but %s on the plane",
 		printable.LocalTime(now), printable.LocalTime(planes)).WithHint("correct whichever clock is wrong")
 }
 
-// CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockError.
+// CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockSkew.
 const CodeClockWrong = "clock_wrong"
 
 // DetectClockSkew returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
@@ -73,7 +73,7 @@ func (c *Client) DetectClockSkew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	resp, err := c.open(ctx, "GET", wire.PathVersion, nil)
+	resp, err := c.openWithRelogin(ctx, "GET", wire.PathVersion, nil)
 	if invalid, is := errors.AsType[x509.CertificateInvalidError](err); is && invalid.Reason == x509.Expired {
 		return err
 	}
@@ -82,6 +82,6 @@ func (c *Client) DetectClockSkew(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 
-	io.CopyN(io.Discard, resp.Body, maxRefusal) // see drainBody
-	return checkClock(resp.Header, time.Now())
+	io.CopyN(io.Discard, resp.Body, maxErrorBodyBytes) // see drainBody
+	return checkClockSkew(resp.Header, time.Now())
 }

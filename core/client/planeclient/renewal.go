@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Renewal replaces a login session that the plane ended early, as it does when a key has too many. It logs in at most
+// LoginRenewal replaces a login session that the plane ended early, as it does when a key has too many. It logs in at most
 // once for all clients that share it, so that jobs cannot evict each other forever. It is safe for concurrent use.
-type Renewal struct {
+type LoginRenewal struct {
 	// LogIn returns the token of a new session.
 	LogIn func() (secret.Text, error)
 
@@ -21,19 +21,19 @@ type Renewal struct {
 	token atomic.Pointer[secret.Text] // nil until LogIn has succeeded
 }
 
-func (r *Renewal) renew() {
+func (r *LoginRenewal) renew() {
 	if token, err := r.LogIn(); err == nil {
 		r.token.Store(&token)
 	}
 }
 
-// RenewWith makes the client use r when the plane rejects its session. Call it before the first request.
-func (c *Client) RenewWith(r *Renewal) { c.renewal = r }
+// SetLoginRenewal makes the client use r when the plane rejects its session. Call it before the first request.
+func (c *Client) SetLoginRenewal(r *LoginRenewal) { c.loginRenewal = r }
 
-// open is openOnce with the client's Renewal. Repeating a request is safe, because the plane checks the session before it
+// openWithRelogin is openOnce with the client's LoginRenewal. Repeating a request is safe, because the plane checks the session before it
 // acts. If the new login fails, open returns the first refusal.
-func (c *Client) open(ctx context.Context, method, path string, in any) (*http.Response, error) {
-	r := c.renewal
+func (c *Client) openWithRelogin(ctx context.Context, method, path string, in any) (*http.Response, error) {
+	r := c.loginRenewal
 	if r == nil || r.token.Load() == nil {
 		resp, err := c.openOnce(ctx, method, path, in)
 		if r == nil || fault.CodeOf(err) != wire.CodeLoginRequired {

@@ -35,7 +35,7 @@ func TestEndedSessionIsRenewedOnce(t *testing.T) {
 
 			logins := 0
 			client := &Client{url: plane.URL, http: plane.Client(), token: secret.FromString("first")}
-			client.RenewWith(&Renewal{LogIn: func() (secret.Text, error) {
+			client.SetLoginRenewal(&LoginRenewal{LogIn: func() (secret.Text, error) {
 				logins++
 				return secret.FromString("second"), tt.loginErr
 			}})

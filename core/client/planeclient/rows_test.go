@@ -34,7 +34,7 @@ func TestOnlyListsMayBeCompressed(t *testing.T) {
 }
 
 func TestLimitsCountTheUnpackedList(t *testing.T) {
-	for size, want := range map[int]string{10: "", 2 * maxRow: wire.CodeTooLarge} {
+	for size, want := range map[int]string{10: "", 2 * maxRowBytes: wire.CodeTooLarge} {
 		c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Content-Encoding", "gzip")
@@ -88,20 +88,20 @@ func TestAuditLogMustMakeProgress(t *testing.T) {
 func TestLongRowsAreRefused(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRow))
+		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRowBytes))
 	})
 	n := 0
-	err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
+	err := fetchRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge || n != 1 {
 		t.Errorf("%d rows, %v", n, err)
 	}
 }
 
 func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
-	if f := fault.Of(checkMemory(maxListBytes+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
+	if f := fault.Of(checkListMemory(maxListBytes+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
 		t.Errorf(`checkMemory(maxKept + 1, "use --since"): got %+v, want a fault with code wire.CodeTooLarge and hint "use --since"`, f)
 	}
-	if err := checkMemory(maxListBytes, ""); err != nil {
+	if err := checkListMemory(maxListBytes, ""); err != nil {
 		t.Error(err)
 	}
 }
@@ -113,7 +113,7 @@ func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(a)), Request: r}, nil
 }
 
-// FuzzRows checks that decodeRows() returns the same result as json.Unmarshal.
+// FuzzRows checks that fetchRows() returns the same result as json.Unmarshal.
 func FuzzRows(f *testing.F) {
 	head := `{"schema":"` + wire.SchemaMachines + `",`
 	for _, s := range []string{
@@ -128,7 +128,7 @@ func FuzzRows(f *testing.F) {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
 		var got []wire.Machine
 		var m wire.Machines
-		err := decodeRows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
+		err := fetchRows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
 		if err != nil {
 			return
 		}

@@ -13,35 +13,35 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// maxTokenEnds limits wire.HeaderTokenEnds, in bytes.
-const maxTokenEnds = 1 << 10
+// maxTokenHeaderBytes limits wire.HeaderTokenEnds, in bytes.
+const maxTokenHeaderBytes = 1 << 10
 
 // expiringToken returns the token that wire.HeaderTokenEnds describes. Its name and scopes are safe to print in a command.
 func expiringToken(h http.Header) (t wire.Token, found bool) {
 	text := h.Get(wire.HeaderTokenEnds)
-	if text == "" || len(text) > maxTokenEnds || json.Unmarshal([]byte(text), &t) != nil {
+	if text == "" || len(text) > maxTokenHeaderBytes || json.Unmarshal([]byte(text), &t) != nil {
 		return t, false
 	}
 	malformed := func(word string) bool { return wire.CheckName(word) != nil }
 	return t, !malformed(t.Name) && len(t.Scopes) > 0 && !slices.ContainsFunc(t.Scopes, malformed)
 }
 
-// RenewalHint tells the owner of a job to run RenewalCommand.
-func RenewalHint(t wire.Token) string {
-	return "log in as yourself and create a new token for the job: " + RenewalCommand(t)
+// TokenRenewalHint tells the owner of a job to run TokenRenewalCommand.
+func TokenRenewalHint(t wire.Token) string {
+	return "log in as yourself and create a new token for the job: " + TokenRenewalCommand(t)
 }
 
-// SuccessorName returns the name of the token that RenewalCommand makes.
-func SuccessorName(t wire.Token) string {
+// SuccessorTokenName returns the name of the token that TokenRenewalCommand makes.
+func SuccessorTokenName(t wire.Token) string {
 	stem := regexp.MustCompile(`-[0-9]{8}$`).ReplaceAllString(t.Name, "")
 	return fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
 }
 
-// RenewalCommand replaces a token by one with the same scopes and at least the same lifetime. The successor needs another name,
+// TokenRenewalCommand replaces a token by one with the same scopes and at least the same lifetime. The successor needs another name,
 // because removing the old token would cancel its waiting orders.
-func RenewalCommand(t wire.Token) string {
+func TokenRenewalCommand(t wire.Token) string {
 	const day = 24 * time.Hour
-	name := SuccessorName(t)
+	name := SuccessorTokenName(t)
 	const minDays = 30 // a shorter lifetime would soon cause the next warning
 	days := max(minDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
 	return printable.ShellCommand("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","), "--expires", fmt.Sprint(days, "d"), "--out", name+".token")

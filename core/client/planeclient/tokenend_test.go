@@ -13,7 +13,7 @@ const endedToken = `{"name":"cron-20260101","scopes":["read","rotate"],"created_
 
 func TestHintForExpiredTokenRepeatsScopes(t *testing.T) {
 	answer := &http.Response{StatusCode: http.StatusUnauthorized, Header: http.Header{wire.HeaderTokenEnds: {endedToken}}}
-	f := fault.Of((&Client{isAutomation: true}).refusalError(answer, wire.ErrorDetail{Code: wire.CodeUnauthorized}))
+	f := fault.Of((&Client{isAutomationToken: true}).refusalError(answer, wire.ErrorDetail{Code: wire.CodeUnauthorized}))
 	if f.Code != wire.CodeLoginRequired || !strings.Contains(f.Hint, "fleet token add cron-20260401 --scope read,rotate --expires 90d ") {
 		t.Errorf("got %s with the hint %q", f.Code, f.Hint)
 	}
@@ -25,7 +25,7 @@ func FuzzExpiringToken(f *testing.F) {
 	f.Add(`{"name":"a","scopes":["$(b)"]}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		token, found := expiringToken(http.Header{wire.HeaderTokenEnds: {text}})
-		if hint := RenewalHint(token); found && strings.ContainsAny(hint, ";$`&|<>\n\x1b") {
+		if hint := TokenRenewalHint(token); found && strings.ContainsAny(hint, ";$`&|<>\n\x1b") {
 			t.Errorf("the hint is %q", hint)
 		}
 	})

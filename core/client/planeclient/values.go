@@ -19,7 +19,7 @@ type jsonScanner struct {
 
 // peek skips white space, and returns the next byte without consuming it.
 func (v *jsonScanner) peek() (byte, error) {
-	for range maxRow {
+	for range maxRowBytes {
 		c, err := v.r.ReadByte()
 		if err != nil {
 			return 0, err
@@ -68,17 +68,17 @@ func (v *jsonScanner) eachElement(open, end byte, element func() error) error {
 
 var punctuation = [256]bool{'"': true, '\\': true, ',': true, ':': true, '{': true, '}': true, '[': true, ']': true}
 
-// next returns the text of the next value, without the delimiter that follows it. The text is at most maxRow
+// nextValue returns the text of the next value, without the delimiter that follows it. The text is at most maxRowBytes
 // bytes long, and is valid until the next call.
-func (v *jsonScanner) next() ([]byte, error) {
+func (v *jsonScanner) nextValue() ([]byte, error) {
 	v.buf = v.buf[:0]
 	depth, quoted, escaped := 0, false, false
-	for len(v.buf) < maxRow {
+	for len(v.buf) < maxRowBytes {
 		if _, err := v.r.Peek(1); err != nil {
 			return nil, err
 		}
 
-		part, _ := v.r.Peek(min(v.r.Buffered(), maxRow-len(v.buf)))
+		part, _ := v.r.Peek(min(v.r.Buffered(), maxRowBytes-len(v.buf)))
 		for i, c := range part {
 			if !punctuation[c] && !escaped {
 				continue

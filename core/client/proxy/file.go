@@ -15,23 +15,23 @@ import (
 // SettingFile names the file in the agent's data directory that holds the proxy setting.
 const SettingFile = "proxy.json"
 
-// nextSettingFile holds the setting that takes over when the current one stops working.
-const nextSettingFile = "proxy-next.json"
+// fallbackSettingFile holds the setting that takes over when the current one stops working.
+const fallbackSettingFile = "proxy-next.json"
 
 type storedSetting struct {
-	URL     string `json:"url"`
-	NoProxy string `json:"no_proxy"`
-	Chosen  bool   `json:"chosen"`
+	URL          string `json:"url"`
+	NoProxy      string `json:"no_proxy"`
+	ChosenByUser bool   `json:"chosen"`
 }
 
 // Load reads the proxy setting from the agent's data directory. It returns nil if none is stored.
 func Load(data string) (*Setting, error) { return load(data, SettingFile) }
 
-// LoadNext is like Load for the setting of StoreNext.
-func LoadNext(data string) (*Setting, error) { return load(data, nextSettingFile) }
+// LoadFallback is like Load for the setting of StoreFallback.
+func LoadFallback(data string) (*Setting, error) { return load(data, fallbackSettingFile) }
 
 func load(data, name string) (*Setting, error) {
-	b, err := durable.ReadPrivate(filepath.Join(data, name), 16*MaxText)
+	b, err := durable.ReadPrivate(filepath.Join(data, name), 16*MaxSettingBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -41,7 +41,7 @@ func load(data, name string) (*Setting, error) {
 
 	var f storedSetting
 	err = json.Unmarshal(b, &f)
-	s := &Setting{secret.FromString(f.URL), f.NoProxy, f.Chosen}
+	s := &Setting{secret.FromString(f.URL), f.NoProxy, f.ChosenByUser}
 	if err != nil || s.Check() != nil {
 		return nil, fmt.Errorf("cannot read the proxy setting: %s is damaged", name)
 	}
@@ -52,15 +52,17 @@ func load(data, name string) (*Setting, error) {
 // Store writes the proxy setting to the agent's data directory, replacing any previous one.
 func (s Setting) Store(data string) error { return s.store(data, SettingFile) }
 
-// StoreNext is like Store, but only prepares the setting for AdoptNext.
-func (s Setting) StoreNext(data string) error { return s.store(data, nextSettingFile) }
+// StoreFallback is like Store, but only prepares the setting for PromoteFallback.
+func (s Setting) StoreFallback(data string) error { return s.store(data, fallbackSettingFile) }
 
-// ClearNext removes the setting of StoreNext, if there is one.
-func ClearNext(data string) error { return durable.Remove(filepath.Join(data, nextSettingFile)) }
+// ClearFallback removes the setting of StoreFallback, if there is one.
+func ClearFallback(data string) error {
+	return durable.Remove(filepath.Join(data, fallbackSettingFile))
+}
 
-// AdoptNext atomically makes s the current setting, unless it is no longer the next one.
-func (s Setting) AdoptNext(data string) error {
-	next, err := LoadNext(data)
+// PromoteFallback atomically makes s the current setting, unless it is no longer the next one.
+func (s Setting) PromoteFallback(data string) error {
+	next, err := LoadFallback(data)
 	if err != nil {
 		return err
 	}
@@ -68,7 +70,7 @@ func (s Setting) AdoptNext(data string) error {
 		return errors.New("the next proxy setting has changed")
 	}
 
-	if err := os.Rename(filepath.Join(data, nextSettingFile), filepath.Join(data, SettingFile)); err != nil {
+	if err := os.Rename(filepath.Join(data, fallbackSettingFile), filepath.Join(data, SettingFile)); err != nil {
 		return err
 	}
 	return durable.SyncDir(data)

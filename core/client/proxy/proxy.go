@@ -1,5 +1,5 @@
 // Package proxy sends requests to the plane through a proxy. Every client of the plane uses
-// Setting.Apply, so all requests of a program take the same route.
+// Setting.ConfigureTransport, so all requests of a program take the same route.
 //
 // The invariants:
 //
@@ -25,8 +25,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// MaxText is the maximum length in bytes of a proxy URL or a NO_PROXY list.
-const MaxText = 32 << 10
+// MaxSettingBytes is the maximum length in bytes of a proxy URL or a NO_PROXY list.
+const MaxSettingBytes = 32 << 10
 
 // Setting is the proxy configuration for connections to the plane. The zero value means a direct connection.
 type Setting struct {
@@ -45,15 +45,15 @@ var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "10
 var errURL = errors.New(
 	"the proxy's URL must be http://HOST:PORT, https://HOST:PORT or socks5://HOST:PORT; percent-encode (%XX) special characters in the user name and password")
 
-// Parse checks the URL of a proxy, and adds the default scheme and port.
-func Parse(text secret.Text) (*url.URL, error) {
+// ParseURL checks the URL of a proxy, and adds the default scheme and port.
+func ParseURL(text secret.Text) (*url.URL, error) {
 	s := text.Reveal()
 	if !strings.Contains(s, "://") {
 		s = "http://" + s
 	}
 
 	u, err := url.Parse(s)
-	valid := err == nil && len(s) <= MaxText && defaultPorts[u.Scheme] != "" && u.Hostname() != ""
+	valid := err == nil && len(s) <= MaxSettingBytes && defaultPorts[u.Scheme] != "" && u.Hostname() != ""
 	// An @ after the host means that url.Parse has mistaken part of the user or password for the host.
 	if !valid || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, errURL
@@ -69,19 +69,19 @@ func Parse(text secret.Text) (*url.URL, error) {
 
 // Check returns an error if the setting is invalid.
 func (s Setting) Check() (err error) {
-	if len(s.NoProxy) > MaxText {
+	if len(s.NoProxy) > MaxSettingBytes {
 		return errors.New("the list of hosts that bypass the proxy is longer than 32 KiB")
 	}
 	if !s.URL.Empty() {
-		_, err = Parse(s.URL)
+		_, err = ParseURL(s.URL)
 	}
 	return err
 }
 
-// Address returns the proxy's URL without user and password, or "". The address must never be sent to
+// URLWithoutCredentials returns the proxy's URL without user and password, or "". The address must never be sent to
 // the plane.
-func (s Setting) Address() string {
-	u, err := Parse(s.URL)
+func (s Setting) URLWithoutCredentials() string {
+	u, err := ParseURL(s.URL)
 	if err != nil {
 		return ""
 	}
@@ -96,6 +96,6 @@ func (s Setting) IsUsedFor(target string) bool {
 		return false
 	}
 	direct := strings.Join(strings.Fields(s.NoProxy), ",") // curl also accepts spaces between the entries
-	via, _ := (&httpproxy.Config{HTTPSProxy: s.Address(), NoProxy: direct}).ProxyFunc()(u)
+	via, _ := (&httpproxy.Config{HTTPSProxy: s.URLWithoutCredentials(), NoProxy: direct}).ProxyFunc()(u)
 	return via != nil
 }

@@ -15,10 +15,10 @@ import (
 )
 
 func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
-	t.Run("Apply", func(t *testing.T) { checkFailures(t, Setting.Apply) })
+	t.Run("Apply", func(t *testing.T) { checkFailures(t, Setting.ConfigureTransport) })
 	t.Run("Tunnel", func(t *testing.T) {
 		checkFailures(t, func(s Setting, tr *http.Transport, roots string) *http.Transport {
-			tr.DialContext = s.Tunnel(tr.DialContext, roots)
+			tr.DialContext = s.TunnelDialer(tr.DialContext, roots)
 			return tr
 		})
 	})
@@ -71,10 +71,10 @@ func TestNoProxy(t *testing.T) {
 
 func TestLoginReplacesOnlySettingOfLogin(t *testing.T) {
 	login := Setting{URL: secret.FromString("new.test")}
-	if (Choice{}).Resolve(login, &Setting{IsExplicit: true}) != nil || (Choice{}).Resolve(Setting{}, &login) != nil {
+	if (Choice{}).SettingToStore(login, &Setting{IsExplicit: true}) != nil || (Choice{}).SettingToStore(Setting{}, &login) != nil {
 		t.Error("the stored setting must stay")
 	}
-	if s := (Choice{}).Resolve(login, &Setting{URL: secret.FromString("old.test")}); s == nil || s.Address() != "http://new.test:80" {
+	if s := (Choice{}).SettingToStore(login, &Setting{URL: secret.FromString("old.test")}); s == nil || s.URLWithoutCredentials() != "http://new.test:80" {
 		t.Errorf("want the proxy of the new login, got %v", s)
 	}
 }
@@ -86,8 +86,8 @@ func FuzzPassword(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, password string) {
 		s := Setting{URL: secret.FromString("http://dana:" + password + "@proxy.test:3128")}
-		if err := s.Check(); !errors.Is(err, errURL) && s.Address() != "http://proxy.test:3128" {
-			t.Fatalf("address %q, error %v", s.Address(), err)
+		if err := s.Check(); !errors.Is(err, errURL) && s.URLWithoutCredentials() != "http://proxy.test:3128" {
+			t.Fatalf("address %q, error %v", s.URLWithoutCredentials(), err)
 		}
 	})
 }

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// answerTimeout limits the wait for the first byte from a proxy. net/http alone would wait a minute.
-const answerTimeout = 20 * time.Second
+// firstByteTimeout limits the wait for the first byte from a proxy. net/http alone would wait a minute.
+const firstByteTimeout = 20 * time.Second
 
-var errSilent = errors.New("the proxy accepted the connection, but did not respond within " + answerTimeout.String())
+var errFirstByteTimeout = errors.New("the proxy accepted the connection, but did not respond within " + firstByteTimeout.String())
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// withFirstByteTimeout wraps dial() so that connections to the proxy fail if it sends nothing within answerTimeout.
+// withFirstByteTimeout wraps dial() so that connections to the proxy fail if it sends nothing within firstByteTimeout.
 func withFirstByteTimeout(dial dialFunc, address string) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
@@ -40,11 +40,11 @@ func (c *firstByteTimeoutConn) Read(p []byte) (int, error) {
 		return c.Conn.Read(p)
 	}
 	c.hasRead = true
-	c.SetReadDeadline(time.Now().Add(answerTimeout))
+	c.SetReadDeadline(time.Now().Add(firstByteTimeout))
 	defer c.SetReadDeadline(time.Time{})
 	n, err := c.Conn.Read(p)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = errSilent
+		err = errFirstByteTimeout
 	}
 	return n, err
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func requestWith(url string, dial dialFunc) error {
-	_, err := (&http.Client{Transport: Setting{URL: secret.FromString(url)}.Apply(&http.Transport{DialContext: dial}, "")}).Get("https://plane.example")
+	_, err := (&http.Client{Transport: Setting{URL: secret.FromString(url)}.ConfigureTransport(&http.Transport{DialContext: dial}, "")}).Get("https://plane.example")
 	return err
 }
 
@@ -27,7 +27,7 @@ func TestSilentProxyIsGivenUp(t *testing.T) {
 			go io.Copy(io.Discard, theirs)
 			return ours, nil
 		})
-		if AsProxyError(err) != errSilent || time.Since(began) != answerTimeout {
+		if AsProxyError(err) != errFirstByteTimeout || time.Since(began) != firstByteTimeout {
 			t.Errorf("got %v after %s", err, time.Since(began))
 		}
 	})

@@ -29,7 +29,7 @@ func TestSourceFollowsStoredSetting(t *testing.T) {
 		{"removed", []step{store, remove}, service},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			source := Source{DataDir: t.TempDir(), ServiceSetting: Setting{URL: secret.FromString(service)}}
+			source := SettingSource{DataDir: t.TempDir(), ServiceEnvSetting: Setting{URL: secret.FromString(service)}}
 			got := source.Current()
 			for _, change := range c.steps {
 				if err := change(source.DataDir); err != nil {
@@ -38,8 +38,8 @@ func TestSourceFollowsStoredSetting(t *testing.T) {
 				got = source.Current()
 			}
 
-			if got.Address() != c.want {
-				t.Errorf("got %q, want %q", got.Address(), c.want)
+			if got.URLWithoutCredentials() != c.want {
+				t.Errorf("got %q, want %q", got.URLWithoutCredentials(), c.want)
 			}
 		})
 	}

@@ -16,17 +16,17 @@ import (
 
 const handshakeTimeout = 10 * time.Second
 
-// Apply configures t with this proxy setting, and returns t. t must have a DialContext. An https:// proxy is
+// ConfigureTransport configures t with this proxy setting, and returns t. t must have a DialContext. An https:// proxy is
 // verified against the system's roots and planeRoots (PEM). If a request fails, call AsProxyError to find out
 // whether the proxy was the cause.
-func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
+func (s Setting) ConfigureTransport(t *http.Transport, planeRoots string) *http.Transport {
 	if s.URL.Empty() {
 		return t
 	}
 
-	via, err := Parse(s.URL)
+	via, err := ParseURL(s.URL)
 	if err != nil {
-		t.DialContext = explainDirectDial(t.DialContext, err)
+		t.DialContext = annotateDialErrors(t.DialContext, err)
 		return t
 	}
 
@@ -39,7 +39,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 
 	t.OnProxyConnectResponse = func(_ context.Context, _ *url.URL, _ *http.Request, r *http.Response) error {
 		if r.StatusCode != http.StatusOK {
-			return refusal(r.StatusCode)
+			return tunnelRefusal(r.StatusCode)
 		}
 		return nil
 	}
@@ -64,15 +64,15 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 		if err != nil {
 			return nil, err
 		}
-		return handshake(ctx, conn, name, planeRoots)
+		return tlsHandshake(ctx, conn, name, planeRoots)
 	}, placeholderHost)
 
 	return t
 }
 
-// explainDirectDial wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
+// annotateDialErrors wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
 // reason to dial errors.
-func explainDirectDial(dial dialFunc, why error) dialFunc {
+func annotateDialErrors(dial dialFunc, why error) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
@@ -82,8 +82,8 @@ func explainDirectDial(dial dialFunc, why error) dialFunc {
 	}
 }
 
-// handshake starts TLS with a proxy. It closes conn after an error.
-func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net.Conn, error) {
+// tlsHandshake starts TLS with a proxy. It closes conn after an error.
+func tlsHandshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net.Conn, error) {
 	roots, err := x509.SystemCertPool()
 	if err != nil {
 		roots = x509.NewCertPool()
@@ -102,15 +102,15 @@ func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net
 	return secure, nil
 }
 
-// refusal is the error for a rejected CONNECT request. Its value is the proxy's HTTP status code.
-type refusal int
+// tunnelRefusal is the error for a rejected CONNECT request. Its value is the proxy's HTTP status code.
+type tunnelRefusal int
 
 // wantsCredentials includes status 401, which tinyproxy sends for a wrong password.
-func (r refusal) wantsCredentials() bool {
+func (r tunnelRefusal) wantsCredentials() bool {
 	return r == http.StatusProxyAuthRequired || r == http.StatusUnauthorized
 }
 
-func (r refusal) Error() string {
+func (r tunnelRefusal) Error() string {
 	if r.wantsCredentials() {
 		return fmt.Sprintf("the proxy requires a valid user and password (status %d)", int(r))
 	}
@@ -119,7 +119,7 @@ func (r refusal) Error() string {
 
 // IsForbidden reports whether err says that the proxy works, and that its rules do not allow the connection.
 func IsForbidden(err error) bool {
-	if r, ok := errors.AsType[refusal](err); ok {
+	if r, ok := errors.AsType[tunnelRefusal](err); ok {
 		return r < http.StatusInternalServerError
 	}
 	op, ok := errors.AsType[*net.OpError](err) // net/http has no type for the replies of RFC 1928
@@ -128,7 +128,7 @@ func IsForbidden(err error) bool {
 
 // RejectsCredentials reports whether err says that the proxy wants a different user or password.
 func RejectsCredentials(err error) bool {
-	if r, ok := errors.AsType[refusal](err); ok {
+	if r, ok := errors.AsType[tunnelRefusal](err); ok {
 		return r.wantsCredentials()
 	}
 	if failure, ok := errors.AsType[connectError](err); ok {
@@ -142,11 +142,11 @@ func RejectsCredentials(err error) bool {
 // AsProxyError returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap
 // err, so that callers cannot mistake a bad proxy certificate for a bad plane certificate.
 func AsProxyError(err error) error {
-	if r, ok := errors.AsType[refusal](err); ok {
+	if r, ok := errors.AsType[tunnelRefusal](err); ok {
 		return r
 	}
-	if errors.Is(err, errSilent) {
-		return errSilent
+	if errors.Is(err, errFirstByteTimeout) {
+		return errFirstByteTimeout
 	}
 
 	op, ok := errors.AsType[*net.OpError](err)
@@ -183,5 +183,5 @@ func (e connectError) Error() string { return "cannot connect to the proxy: " + 
 // IsUnusable reports whether a result of AsProxyError says that the proxy is unreachable or rejects its credentials. It is
 // false if an HTTP proxy works, but does not connect to the server.
 func IsUnusable(err error) bool {
-	return RejectsCredentials(err) || errors.Is(err, errSilent) || errors.As(err, new(connectError))
+	return RejectsCredentials(err) || errors.Is(err, errFirstByteTimeout) || errors.As(err, new(connectError))
 }

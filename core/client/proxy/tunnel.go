@@ -12,13 +12,13 @@ import (
 	socks "golang.org/x/net/proxy"
 )
 
-// maxConnectResponse limits a proxy's response to CONNECT, in bytes.
-const maxConnectResponse = 16 << 10
+// maxConnectResponseBytes limits a proxy's response to CONNECT, in bytes.
+const maxConnectResponseBytes = 16 << 10
 
-// Tunnel is Apply for a client that performs its own TLS handshakes. The returned function takes the same route as a transport
+// TunnelDialer is ConfigureTransport for a client that performs its own TLS handshakes. The returned function takes the same route as a transport
 // would, and fails with the same errors. Its context must have a deadline.
-func (s Setting) Tunnel(dial dialFunc, planeRoots string) dialFunc {
-	t := s.Apply(&http.Transport{DialContext: dial}, planeRoots)
+func (s Setting) TunnelDialer(dial dialFunc, planeRoots string) dialFunc {
+	t := s.ConfigureTransport(&http.Transport{DialContext: dial}, planeRoots)
 	if t.Proxy == nil {
 		return t.DialContext
 	}
@@ -66,12 +66,12 @@ func requestCONNECT(conn net.Conn, via *url.URL, address string) error {
 	}
 
 	// The buffer cannot swallow tunneled bytes, because a TLS server waits for the client.
-	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxConnectResponse)), request)
+	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxConnectResponseBytes)), request)
 	if err != nil {
 		return &net.OpError{Op: "proxyconnect", Err: err}
 	}
 	if response.StatusCode != http.StatusOK {
-		return refusal(response.StatusCode)
+		return tunnelRefusal(response.StatusCode)
 	}
 
 	return nil

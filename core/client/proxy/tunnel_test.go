@@ -25,7 +25,7 @@ func tunnelThrough(t *testing.T, scheme, replies string) (sent string, err error
 	defer pipe.Close()
 	conn := &scripted{Conn: pipe, replies: strings.NewReader(replies)}
 	dial := func(context.Context, string, string) (net.Conn, error) { return conn, nil }
-	_, err = Setting{URL: secret.FromString(scheme + "://dana:pw@hidden.invalid")}.Tunnel(dial, "")(t.Context(), "tcp", "depot.invalid:443")
+	_, err = Setting{URL: secret.FromString(scheme + "://dana:pw@hidden.invalid")}.TunnelDialer(dial, "")(t.Context(), "tcp", "depot.invalid:443")
 	return conn.sent.String(), err
 }
 

@@ -22,20 +22,20 @@ const saveInterval = 5 * time.Minute
 type Keeper struct {
 	path string
 
-	mu        sync.Mutex
-	latest    string
-	saved     string
-	savedAt   time.Time
-	isSaveDue bool
+	mu               sync.Mutex
+	latestReceipt    string
+	lastSavedReceipt string
+	savedAt          time.Time
+	isSaveDue        bool
 }
 
 // Open reads the receipt in the file at path, if there is one.
 func Open(path string) *Keeper {
-	k := &Keeper{path: path, latest: wire.NoReceipt}
+	k := &Keeper{path: path, latestReceipt: wire.NoReceipt}
 	if text, err := durable.ReadPrivate(path, wire.ReceiptLen); err == nil && isReceipt(string(text)) {
-		k.latest = string(text)
+		k.latestReceipt = string(text)
 	}
-	k.saved = k.latest
+	k.lastSavedReceipt = k.latestReceipt
 	return k
 }
 
@@ -52,7 +52,7 @@ func (k *Keeper) AddToRequest(request http.Header) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	request.Set(wire.HeaderReceipt, k.latest)
+	request.Set(wire.HeaderReceipt, k.latestReceipt)
 }
 
 // UpdateFromResponse keeps the receipt in the header of a response, if there is one. It does not use the disk.
@@ -63,7 +63,7 @@ func (k *Keeper) UpdateFromResponse(response http.Header) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.latest = text
+	k.latestReceipt = text
 	k.isSaveDue = time.Since(k.savedAt) >= saveInterval
 }
 
@@ -87,8 +87,8 @@ func (k *Keeper) Save() {
 	}
 
 	k.mu.Lock()
-	text, changed := k.latest, k.latest != k.saved
-	k.saved = k.latest
+	text, changed := k.latestReceipt, k.latestReceipt != k.lastSavedReceipt
+	k.lastSavedReceipt = k.latestReceipt
 	k.savedAt = time.Now()
 	k.isSaveDue = false
 	k.mu.Unlock()

@@ -30,7 +30,9 @@ func (a clientAgent) Status(ctx context.Context) (wire.AgentStatus, error) {
 
 func (a clientAgent) Sessions(ctx context.Context) (*wire.Sessions, error) { return a.c.Sessions(ctx) }
 
-func (a clientAgent) RunProbes(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
+func (a clientAgent) RunProbes(ctx context.Context) (*wire.AgentStatus, error) {
+	return a.c.RunProbes(ctx)
+}
 
 func (a clientAgent) AnnounceStop(ctx context.Context, reason string) error {
 	_, err := a.c.Stop(ctx, reason)
@@ -46,7 +48,7 @@ func (a clientAgent) Restart(ctx context.Context, reason string) error {
 }
 
 func (a clientAgent) Update(ctx context.Context, id string, besideSessions bool) error {
-	_, err := a.c.Update(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
+	_, err := a.c.SwitchVersion(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
 	return err
 }
 

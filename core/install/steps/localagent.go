@@ -82,6 +82,6 @@ func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, agentpath.MintSocket) }
-	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
+	minted, err := mint.RequestToken(ctx, dial, wire.TokenMint{})
 	return secret.FromString(minted.Token), err
 }

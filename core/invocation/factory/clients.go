@@ -67,10 +67,10 @@ func (f *Factory) ConnectWithoutPrompt() (*localstate.Plane, *planeclient.Client
 
 	client := anonymous.WithToken(token)
 	if !f.Identity.HasAutomationToken() { // a token may belong to someone else than the login key
-		client.SignWith(f.changeSigner(p))
+		client.SetChangeSigner(f.changeSigner(p))
 	}
 	if !f.Identity.HasAutomationToken() && p.Team() != nil && f.Identity.autoLoginKey(p) != nil {
-		client.RenewWith(&f.loginRenewal)
+		client.SetLoginRenewal(&f.loginRenewal)
 	}
 
 	return p, client, nil
@@ -95,14 +95,14 @@ func (f *Factory) cachedPlaneClient(at planeKey, receiptFile string) (*planeclie
 	}
 
 	client, err := planeclient.New(planeclient.Options{
-		URL:             at.url,
-		RootsPEM:        at.rootsOrPin,
-		Automation:      at.hasAutomationToken,
-		Interactive:     f.rootCall.Interactive(),
-		OnTokenExpiring: f.warnTokenExpiring,
-		OnRootReplaced:  f.warnRootReplaced,
-		Receipts:        receipt.Open(receiptFile),
-		Context:         f.rootCall.Context(),
+		URL:               at.url,
+		RootsPEM:          at.rootsOrPin,
+		IsAutomationToken: at.hasAutomationToken,
+		Interactive:       f.rootCall.Interactive(),
+		OnTokenExpiring:   f.warnTokenExpiring,
+		OnRootReplaced:    f.warnRootReplaced,
+		Receipts:          receipt.Open(receiptFile),
+		PoolContext:       f.rootCall.Context(),
 	})
 	if err == nil {
 		f.clients.planes[at] = client
@@ -128,7 +128,7 @@ func (f *Factory) preconnectPlane(p *localstate.Plane) {
 func (f *Factory) warnTokenExpiring(t wire.Token) {
 	f.warnTokenOnce.Do(func() {
 		end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
-		f.rootCall.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+		f.rootCall.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.TokenRenewalHint(t))
 	})
 }
 

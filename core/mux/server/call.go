@@ -175,7 +175,7 @@ func (c *Call) recordWriteFailure(no syscall.Errno) {
 	defer c.mu.Unlock()
 	if c.cancelSession != nil && c.clientWriteErr == nil {
 		c.clientWriteErr = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
-		c.cancelSession(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
+		c.cancelSession(fmt.Errorf("%w: %w", agentclient.ErrOutputWrite, no))
 	}
 }
 
@@ -188,7 +188,7 @@ func (c *Call) Begun() bool {
 
 // BeginSession waits until the client is ready, announces the start of the session, and returns the session's ID and
 // context. "input" says whether the command reads standard input. If BeginSession fails, the command must not start
-// anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutput as
+// anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutputWrite as
 // its cause.
 func (c *Call) BeginSession(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error) {
 	select {

@@ -264,7 +264,7 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 		}
 
 		<-sessionCtx.Done()
-		if err := context.Cause(sessionCtx); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
+		if err := context.Cause(sessionCtx); !errors.Is(err, agentclient.ErrOutputWrite) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
 			t.Errorf("Cause: got %v, want ErrOutput wrapping ENOSPC, with the parent context alive", err)
 		}
 

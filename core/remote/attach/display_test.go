@@ -28,8 +28,8 @@ func TestFullScreenProgramRedrawsOverNotices(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			call := &command.Call{Stderr: command.NewText(io.Discard)}
 			d := &display{w: io.Discard, statusLine: NewStatusLine(call, "box"), redrawRequests: make(chan struct{}, 1)}
-			sizes := make(chan agentclient.Size, 10)
-			go forwardWindowSizes(func() agentclient.Size { return agentclient.Size{Rows: 24, Cols: 80} }, nil, d.redrawRequests, sizes, t.Context().Done())
+			sizes := make(chan agentclient.TerminalSize, 10)
+			go forwardWindowSizes(func() agentclient.TerminalSize { return agentclient.TerminalSize{Rows: 24, Cols: 80} }, nil, d.redrawRequests, sizes, t.Context().Done())
 			io.WriteString(d, c.output)
 			c.event(d)
 			time.Sleep(2 * noteDuration)

@@ -22,9 +22,9 @@ var errTerminal = errors.New("cannot use the terminal")
 // restore() returns the terminal to its previous state.
 func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, shown *display, cancel context.CancelCauseFunc) (restore func(), err error) {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
-	size := func() (s agentclient.Size) {
+	size := func() (s agentclient.TerminalSize) {
 		if cols, rows, err := term.GetSize(fd); err == nil {
-			s = agentclient.Size{Rows: uint16(rows), Cols: uint16(cols)}
+			s = agentclient.TerminalSize{Rows: uint16(rows), Cols: uint16(cols)}
 		}
 		return s
 	}
@@ -40,7 +40,7 @@ func setUpTerminal(c *command.Call, at *agentclient.Attachment, detach DetachKey
 	}
 
 	winch := make(chan os.Signal, 1)
-	sizes := make(chan agentclient.Size, 1)
+	sizes := make(chan agentclient.TerminalSize, 1)
 	done := make(chan struct{})
 	ended := make(chan struct{})
 	signal.Notify(winch, syscall.SIGWINCH)
@@ -83,7 +83,7 @@ const redrawDelay = 200 * time.Millisecond
 
 // forwardWindowSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
 // moment, as the session host does after a reconnect.
-func forwardWindowSizes(size func() agentclient.Size, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.Size, done <-chan struct{}) {
+func forwardWindowSizes(size func() agentclient.TerminalSize, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.TerminalSize, done <-chan struct{}) {
 	var restore <-chan time.Time
 	for {
 		shrinks := false

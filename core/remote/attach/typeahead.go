@@ -18,9 +18,9 @@ const (
 // typeaheadHooks returns the hooks with which a session drops keys that were typed at an outdated screen.
 func typeaheadHooks(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
 	hooks := &agentclient.Keyboard{
-		OnDiscardStart: func() { announce(discardingKeysNote) },
-		OnDiscardEnd:   func() { announce(discardedKeysNote) },
-		OnRecovered:    shown.redrawIfFullScreen,
+		OnDiscardStart:  func() { announce(discardingKeysNote) },
+		OnDiscardEnd:    func() { announce(discardedKeysNote) },
+		OnConnRecovered: shown.redrawIfFullScreen,
 	}
 	if reach.AnnouncedRelayWait(agent.Target) { // the user may have pressed Enter out of impatience
 		fd := int(agent.MachineCall.Stdin.(interface{ Fd() uintptr }).Fd())

@@ -392,7 +392,7 @@ func (s *Selection) matchingMachines(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
 ) ([]wire.MachineSortKey, map[string]error, error) {
 	if s.Spec.ReadOnly {
-		list, err := client.NamesAndIDs(ctx, f)
+		list, err := client.MachineNamesAndIDs(ctx, f)
 		return list, nil, err
 	}
 	return lookup.CheckedMatches(ctx, p, client, f)

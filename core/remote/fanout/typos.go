@@ -179,7 +179,7 @@ func findUnknownLabelKeys(ctx context.Context, client *planeclient.Client, selec
 		return nil, nil
 	}
 
-	all, err := client.Labels(ctx, "")
+	all, err := client.CompleteLabels(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func findUnknownLabelKeys(ctx context.Context, client *planeclient.Client, selec
 	for _, term := range terms {
 		keys := all
 		if all.More {
-			if keys, err = client.Labels(ctx, term.Key); err != nil {
+			if keys, err = client.CompleteLabels(ctx, term.Key); err != nil {
 				return nil, err
 			}
 		}

@@ -41,7 +41,7 @@ func (via Reach) OpenAgentFor(ctx context.Context, one *fanout.MachineCall) (*Ag
 	}
 
 	client := agentclient.New(target)
-	client.Machine = command.Quote(one.DisplayName())
+	client.QuotedMachineName = command.Quote(one.DisplayName())
 	client.OnWarning = func(text string) {
 		end := "\n"
 		if command.IsTerminal(one.Stderr) { // it may be in raw mode already

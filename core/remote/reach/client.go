@@ -21,7 +21,7 @@ type MuxClient interface {
 	SendMachineID(id string) error
 	// BeginSession is called just before the session starts. "input" says whether the command reads standard input.
 	// Begin returns the session's ID and context. If the client cannot write the output, the context is
-	// canceled with agentclient.ErrOutput as its cause.
+	// canceled with agentclient.ErrOutputWrite as its cause.
 	BeginSession(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error)
 	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.

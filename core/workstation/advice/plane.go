@@ -81,9 +81,9 @@ func (f *Facts) tokenRenewalSteps(name string) (steps []remedy.Step) {
 		return []remedy.Step{remedy.Fix("create a new token for the job").PerformedBy("the user who created the token")}
 	}
 
-	next := planeclient.SuccessorName(f.Tokens[i])
+	next := planeclient.SuccessorTokenName(f.Tokens[i])
 	if index(next) < 0 {
-		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to create a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
+		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to create a new one", Command: planeclient.TokenRenewalCommand(f.Tokens[i])})
 	}
 
 	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))

@@ -83,7 +83,7 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (orderfo
 	missing := fault.New(fault.Refused, "no_address",
 		"an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.DisplayName(), why)
 
-	reports, _ := c.Client.Signers(ctx, []string{m.ID}) // without a report, the steps are less specific
+	reports, _ := c.Client.ReportedSigners(ctx, []string{m.ID}) // without a report, the steps are less specific
 	entry, _ := c.Plane.TeamEntries().Get(m.ID)
 	steps := missingKeySteps(name, c.Plane.Team().Mode(), entry.ID != "", reports[m.ID])
 	return orderformat.AudienceKey{}, c.Plane.Membership().WithPullHint(missing.WithSteps(steps...))

@@ -26,7 +26,7 @@ func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
 		return nil
 	}
 
-	batches, _ := f.Client.Batches(ctx, "")
+	batches, _ := f.Client.BatchesWithID(ctx, "")
 	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.Batch }) {
 		return nil // repeating an ID starts nothing new
 	}

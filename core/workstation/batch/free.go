@@ -56,7 +56,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	}
 
 	for _, id := range shared.withStoredFiles(ctx, ids) {
-		batches, failure := f.Client.Batches(ctx, id)
+		batches, failure := f.Client.BatchesWithID(ctx, id)
 		for _, b := range batches {
 			if failure == nil && (f.needsNoRetry(b) || f.isSuperseded(ctx, b, shared)) {
 				_, failure = f.freeRecordedUploads(ctx, shared, b)

@@ -55,7 +55,7 @@ func (c *Client) keyExpiry(ctx context.Context, fingerprint string, pending []*P
 		ids = append(ids, po.ID)
 	}
 
-	reports, _ := c.Client.Signers(ctx, ids) // a token without the scope read gets none
+	reports, _ := c.Client.ReportedSigners(ctx, ids) // a token without the scope read gets none
 	for _, report := range reports {
 		if end, ends := report.Until[fingerprint]; ends && (until.IsZero() || end.Before(until)) {
 			until = end.Time

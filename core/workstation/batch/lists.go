@@ -51,7 +51,7 @@ func (p *Plan) attachMemberLists(ctx context.Context, pending []*PendingOrder) e
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > smallListsBytes {
 		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
-		reports, _ = p.client.Client.Signers(ctx, ids)
+		reports, _ = p.client.Client.ReportedSigners(ctx, ids)
 	}
 
 	if updates[""].Size() > wire.MaxSealedOrder {

@@ -174,7 +174,7 @@ func (c *Client) fetchMatchingMachines(ctx context.Context, records []*retrySour
 		if from.Filter == nil {
 			continue
 		}
-		if from.matchingMachines, err = c.Client.NamesAndIDs(ctx, *from.Filter); err != nil {
+		if from.matchingMachines, err = c.Client.MachineNamesAndIDs(ctx, *from.Filter); err != nil {
 			return nil, err
 		}
 		selectors = append(selectors, *from.Filter)

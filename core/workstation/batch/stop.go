@@ -98,7 +98,7 @@ func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now tim
 		}
 	}
 
-	results, err := c.Results.verifySubmitted(c.Client.SubmitStops(ctx, stops))
+	results, err := c.Results.verifySubmitted(c.Client.SubmitOrderStops(ctx, stops))
 	if err != nil {
 		return err
 	}

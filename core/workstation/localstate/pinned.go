@@ -27,7 +27,7 @@ func FetchPinnedRoots(ctx context.Context, url, pin string) (string, error) {
 	if pin == planeclient.SystemRoots {
 		return pin, nil
 	}
-	return planeclient.VerifyPin(ctx, url, pin)
+	return planeclient.FetchPinnedRoot(ctx, url, pin)
 }
 
 // openPinned is like OpenPlane, but also accepts a plane that this workstation does not know yet. It then fetches
@@ -131,7 +131,7 @@ func CurrentPin(ctx context.Context, url, rootsPEM string) (_ string, err error)
 	}
 
 	for _, pin := range slices.Backward(pins) {
-		if _, err = planeclient.VerifyPin(ctx, url, pin); err == nil {
+		if _, err = planeclient.FetchPinnedRoot(ctx, url, pin); err == nil {
 			return pin, nil
 		}
 	}

@@ -36,7 +36,7 @@ func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bo
 	}
 	if !b.fetched {
 		b.fetched = true
-		b.machineByWord, _ = p.Resolve(ctx, b.namesOrIDs)
+		b.machineByWord, _ = p.ResolveMachines(ctx, b.namesOrIDs)
 	}
 	m, ok := b.machineByWord[word]
 	return m, ok && matchesMachine(word, m, exact)

@@ -55,7 +55,7 @@ func CheckedMatches(
 	}
 
 	if f.Selector == "" || len(signed) == 0 {
-		list, err = client.NamesAndIDs(ctx, f)
+		list, err = client.MachineNamesAndIDs(ctx, f)
 		return list, nil, err
 	}
 
@@ -96,7 +96,7 @@ func hasAllSigned(
 		}
 	}
 
-	existing, err := client.Resolve(ctx, missing)
+	existing, err := client.ResolveMachines(ctx, missing)
 	return err == nil && len(existing) == 0
 }
 

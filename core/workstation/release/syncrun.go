@@ -152,7 +152,7 @@ func (s *Snapshot) cancelOutdatedOrders(ctx context.Context, m *history.Machine,
 		return nil
 	}
 	for _, o := range orders {
-		err := s.client.Client.CancelOutdated(ctx, m.ID, o.ID)
+		err := s.client.Client.CancelOrderAsOutdated(ctx, m.ID, o.ID)
 		if err != nil && !batch.IsAlreadyClaimed(err) { // a conflict means that the machine has just claimed the order
 			return err
 		}

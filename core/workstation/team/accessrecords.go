@@ -25,7 +25,7 @@ func ReadAccessRecords(ctx context.Context, client *planeclient.Client, machines
 		}
 	}
 
-	signers, signersErr := client.Signers(ctx, ids)
+	signers, signersErr := client.ReportedSigners(ctx, ids)
 	persons, personsErr := client.Persons(ctx)
 	tokens, tokensErr := client.Tokens(ctx)
 	return AccessRecords{persons, tokens.Tokens, signers, r.OldAgentNames}, cmp.Or(signersErr, personsErr, tokensErr)

@@ -89,7 +89,7 @@ func CountImageRequests(ctx context.Context, deps Deps, client *planeclient.Clie
 		return 0
 	}
 
-	requests, err := client.ImageRequests(ctx)
+	requests, err := client.PendingImageRequests(ctx)
 	if err != nil || len(requests.Sealed) == 0 {
 		return 0
 	}

@@ -14,7 +14,7 @@ import (
 
 func (g LoginGrant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
 	for _, fingerprint := range g.KeysToDrop {
-		if _, err := client.RemoveKey(ctx, g.Person, fingerprint); err != nil {
+		if _, err := client.RemovePersonKey(ctx, g.Person, fingerprint); err != nil {
 			return err
 		}
 	}

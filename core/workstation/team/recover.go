@@ -148,7 +148,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 		return nil
 	})
 
-	reports, _ := client.Signers(ctx, ids) // an older plane has no reports
+	reports, _ := client.ReportedSigners(ctx, ids) // an older plane has no reports
 	for _, report := range reports {
 		if report.Team != nil {
 			return true

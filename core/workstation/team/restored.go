@@ -126,7 +126,7 @@ func (u *planeRepair) revoke(ctx context.Context, person string, e revocations) 
 	}
 
 	for _, key := range e.keys {
-		if _, err := u.client.RemoveKey(ctx, person, key); err != nil {
+		if _, err := u.client.RemovePersonKey(ctx, person, key); err != nil {
 			return err
 		}
 		u.Notef("removed the key %s of %s", key, person)
@@ -225,7 +225,7 @@ func (u *planeRepair) registerAddedKeys(ctx context.Context, member teamdir.Pers
 		if err != nil {
 			return err
 		}
-		if _, err := u.client.AddKey(ctx, name, signer.Key); err != nil {
+		if _, err := u.client.AddPersonKey(ctx, name, signer.Key); err != nil {
 			return err
 		}
 		u.Notef("added the key %s of %s again", key.Fingerprint, name)
@@ -291,7 +291,7 @@ func (u *planeRepair) repairMachine(ctx context.Context, entry teamdir.Machine, 
 		return nil
 	}
 
-	if _, err := u.client.Label(ctx, entry.ID, change); err != nil {
+	if _, err := u.client.UpdateLabels(ctx, entry.ID, change); err != nil {
 		return err
 	}
 

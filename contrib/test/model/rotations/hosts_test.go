@@ -55,7 +55,7 @@ type network struct {
 	listeners map[string]*bufconn.Listener // by port
 
 	// Processes with the same roots and certificate share connections, because handshakes would take most of the time.
-	commands planeclient.Connections
+	commands planeclient.TransportPool
 	agents   map[[2]string]*http.Transport // by roots and client certificate
 
 	firewall func(r *http.Request, isMutual bool) (drop bool) // for agents; can be nil
@@ -74,7 +74,7 @@ func (n *network) setFirewall(drop func(r *http.Request, isMutual bool) bool) {
 }
 
 func (n *network) context() context.Context {
-	return n.commands.With(dialer.With(context.Background(), n.dial))
+	return n.commands.NewContext(dialer.With(context.Background(), n.dial))
 }
 
 // agentTransport is the transport of an agent's client. source is nil for a bearer token.

@@ -307,10 +307,10 @@ func (w *world) client() *planeclient.Client {
 	workstation := w.workstation()
 	session := strings.TrimSpace(string(w.read(filepath.Join(workstation.Dir(), "session"))))
 	client, err := planeclient.New(planeclient.Options{
-		URL:      workstation.URL(),
-		RootsPEM: workstation.RootsPEM(),
-		Token:    secret.FromString(session),
-		Context:  w.network.context(),
+		URL:         workstation.URL(),
+		RootsPEM:    workstation.RootsPEM(),
+		Token:       secret.FromString(session),
+		PoolContext: w.network.context(),
 	})
 	w.check(err)
 	return client

@@ -59,26 +59,26 @@ type Finisher interface {
 	Finish(ctx context.Context, client *batch.Client, ordered []batch.Target) error
 }
 
-// Parse checks the flags, and returns the machines that the command line selects.
-func (o *Options) Parse(c *command.Call, spec fanout.CommandSpec) (*fanout.Selection, error) {
+// ParseSelection checks the flags, and returns the machines that the command line selects.
+func (o *Options) ParseSelection(c *command.Call, spec fanout.CommandSpec) (*fanout.Selection, error) {
 	if err := o.Check(c); err != nil {
 		return nil, err
 	}
 	return spec.ParseSelection(c)
 }
 
-// Run makes a change on the selected machines, and prints the results.
-func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
+// RunChange makes a change on the selected machines, and prints the results.
+func (o *Options) RunChange(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
 	sel.CanaryFlag = o.canary
 	if o.FallsBackToOrder {
-		r := &orOrderRun{opts: o, call: c, sel: sel, change: change}
+		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.ResolveMachines(ctx, c, r.findMachine) })
 	}
 
 	find := fanout.ResolveMachine
 	switch {
-	case o.Find != nil:
-		find = o.Find
+	case o.FindMachine != nil:
+		find = o.FindMachine
 	case sel.Spec.Destructive:
 		find = fanout.ResolveMachineExactly
 	}
@@ -88,8 +88,8 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		return err
 	}
 
-	if o.ordersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
-		r := &orOrderRun{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
+	if o.autoOrdersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
+		r := &orderFallbackRun{opts: o, call: c, sel: sel, change: change, ordersOnlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
 
@@ -98,7 +98,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		return sel.RunEach(ctx, c, machines, RequireLink(change.OverSSH), nil)
 	}
 
-	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
+	planErr := planWithReportedAgents(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
 	if !sel.DryRun {
 		if err := planned.Confirm(ctx, machines); err != nil {
 			return err
@@ -131,13 +131,13 @@ func RequireLink(do fanout.MachineFunc) fanout.MachineFunc {
 	}
 }
 
-// planFromPlane asks the plane for the agents of the machines, and passes them to the change.
-func planFromPlane(ctx context.Context, c *factory.Call, change PlannedChange, machines []lookup.Machine) error {
+// planWithReportedAgents asks the plane for the agents of the machines, and passes them to the change.
+func planWithReportedAgents(ctx context.Context, c *factory.Call, change PlannedChange, machines []lookup.Machine) error {
 	_, client, err := c.Factory.ConnectPlane()
 	if err != nil {
 		return err
 	}
-	rows, err := client.Resolve(ctx, lookup.IDs(machines))
+	rows, err := client.ResolveMachines(ctx, lookup.IDs(machines))
 	if err != nil {
 		return err
 	}

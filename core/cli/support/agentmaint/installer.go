@@ -18,18 +18,18 @@ import (
 
 // Installer runs the steps of an update, a rollback or an uninstall over SSH. The caller must close it.
 type Installer struct {
-	client     *planeclient.Client // nil in a dry run
-	env        *install.Env
-	orOrder    bool
-	showsSteps bool
+	client           *planeclient.Client // nil in a dry run
+	env              *install.Env
+	fallsBackToOrder bool
+	showsProgress    bool
 }
 
-// Steps changes one machine. "in" belongs to this call alone.
-type Steps func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error)
+// ChangeFunc changes one machine. "in" belongs to this call alone.
+type ChangeFunc func(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error)
 
 // NewInstaller returns an Installer for the selected machines. A dry run needs no login.
 func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Installer, error) {
-	in := &Installer{orOrder: o.FallsBackToOrder, showsSteps: !o.FallsBackToOrder && !sel.PrintsList()}
+	in := &Installer{fallsBackToOrder: o.FallsBackToOrder, showsProgress: !o.FallsBackToOrder && !sel.PrintsList()}
 	if sel.DryRun {
 		return in, nil
 	}
@@ -47,17 +47,17 @@ func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Insta
 	return in, nil
 }
 
-// Do runs the steps on one machine. "done" is the word for a success, such as "updated".
-func (in *Installer) Do(ctx context.Context, one *fanout.MachineCall, done string, change Steps) (fanout.Outcome, error) {
+// RunOnMachine runs the steps on one machine. "done" is the word for a success, such as "updated".
+func (in *Installer) RunOnMachine(ctx context.Context, one *fanout.MachineCall, done string, change ChangeFunc) (fanout.Outcome, error) {
 	own := *in.env
-	if in.showsSteps {
+	if in.showsProgress {
 		progress := installenv.ShowProgress(one.Call.Call, &own)
-		defer progress.Done()
+		defer progress.Erase()
 	}
 
 	doc, err := change(ctx, &own, *one.Link)
 	hasBegun := doc != nil && len(doc.Steps) > 1
-	if f := fault.Of(err); f != nil && in.orOrder && f.ExitStatus == fault.Unreachable && hasBegun {
+	if f := fault.Of(err); f != nil && in.fallsBackToOrder && f.ExitStatus == fault.Unreachable && hasBegun {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
 			WithHint("no order was queued, because the machine was reachable over SSH; fleet show %s prints its state", command.Quote(one.DisplayName()))

@@ -14,14 +14,14 @@ import (
 // Order is the order for one machine.
 type Order struct {
 	orderspec.Work
-	Kind       string           // see wire.BatchAbout; the default is wire.KindUpkeep
+	BatchKind  string           // see wire.BatchAbout; the default is wire.KindUpkeep
 	LocalFiles batch.LocalFiles // in the place of Work.Files
-	Input      []byte           // the standard input
+	Stdin      []byte           // the standard input
 	SkipReason string           // why the machine needs no order; ignored if Work must replace a waiting order
-	// RollsBack is set if the order may leave the machine with an older agent that does not sign its results.
-	RollsBack bool
-	// Complete, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
-	Complete func(*Order) error
+	// MayDowngradeAgent is set if the order may leave the machine with an older agent that does not sign its results.
+	MayDowngradeAgent bool
+	// CompleteBeforeSubmit, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
+	CompleteBeforeSubmit func(*Order) error
 }
 
 // orderTimeout is the time limit of an order that changes an agent.
@@ -44,13 +44,13 @@ func ShellOrder(script string, args ...string) Order {
 	return Order{Work: work}
 }
 
-// IsNewAgent reports whether the agent can run a repair, and change itself in an order.
-func IsNewAgent(agent wire.MachineAgent) bool {
+// SupportsMaintenanceOrders reports whether the agent can run a repair, and change itself in an order.
+func SupportsMaintenanceOrders(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeatureBatches)
 }
 
-func RequireNewAgent(agent wire.MachineAgent) error {
-	if IsNewAgent(agent) {
+func RequireMaintenanceOrders(agent wire.MachineAgent) error {
+	if SupportsMaintenanceOrders(agent) {
 		return nil
 	}
 	return fault.New(fault.Refused, tooold.CodeAgent, "the machine is not reachable over SSH, and its agent is too old to do this through an order").

@@ -11,7 +11,7 @@ import (
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
-	r := orOrderRun{change: needsBatches{}, sel: fanout.CommandSpec{DryRunVerb: "restart"}.NewListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
+	r := orderFallbackRun{change: needsBatches{}, sel: fanout.CommandSpec{DryRunVerb: "restart"}.NewListSelection(), machineByID: map[string]wire.Machine{"old": {}}}
 	outcome, err := r.previewOne(t.Context(), &fanout.MachineCall{Machine: lookup.Machine{ID: "old", Link: &localstate.Link{}}})
 	if want := "would restart, only if SSH works"; err != nil || outcome.Description != want {
 		t.Errorf("with a link: got %q and %v, want %q", outcome.Description, err, want)
@@ -22,7 +22,7 @@ func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {
 }
 
 func TestMachineThatHasNotJoinedIsNotCalledTooOld(t *testing.T) {
-	r := orOrderRun{change: needsBatches{}, machineByID: map[string]wire.Machine{"new": {Presence: wire.Never}}}
+	r := orderFallbackRun{change: needsBatches{}, machineByID: map[string]wire.Machine{"new": {Presence: wire.Never}}}
 	if _, err := r.orderFor("new"); err == nil || !strings.Contains(err.Error(), "never checked in") {
 		t.Errorf("got %v, want an error that says that the machine has never checked in", err)
 	}
@@ -32,5 +32,5 @@ func TestMachineThatHasNotJoinedIsNotCalledTooOld(t *testing.T) {
 type needsBatches struct{ Change }
 
 func (needsBatches) AsOrder(agent wire.MachineAgent) (Order, error) {
-	return AgentdOrder("restart"), RequireNewAgent(agent)
+	return AgentdOrder("restart"), RequireMaintenanceOrders(agent)
 }

@@ -39,9 +39,9 @@ code=$?
 [ $code = 2 ] || exit $code
 echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
 
-// ShortenScript shortens one of fleet's own maintenance scripts to the agentd command that it runs, for display. It
+// ShortenMaintenanceScript shortens one of fleet's own maintenance scripts to the agentd command that it runs, for display. It
 // returns any other command unchanged, so that nobody can disguise a command as maintenance. argv may be truncated.
-func ShortenScript(argv []string) []string {
+func ShortenMaintenanceScript(argv []string) []string {
 	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
 		return argv
 	}

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// ChangeNumberFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
+// NewChangeNumberFlag returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
 // order cannot undo a later removal (R37).
-func ChangeNumberFlag() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
+func NewChangeNumberFlag() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
 func AgentTooOld(link localstate.Link, what string) error {
@@ -29,7 +29,7 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 	if err != nil {
 		return nil, err
 	}
-	reports, err := client.Signers(ctx, ids)
+	reports, err := client.ReportedSigners(ctx, ids)
 	if code := fault.CodeOf(err); code == wire.CodeBadRequest || code == wire.CodeNotFound {
 		return nil, tooold.Plane("to report a machine's signers").
 			WithHint("update planed, or link the machine with fleet host link")

@@ -20,7 +20,7 @@ func TestInterruptKeepsEarlierOrders(t *testing.T) {
 
 	for ctx, want := range map[context.Context]bool{t.Context(): true, interrupted: false} {
 		change := new(supersedingChange)
-		(&orOrderRun{change: change}).supersede(ctx, nil)
+		(&orderFallbackRun{change: change}).cancelSupersededOrders(ctx, nil)
 		if change.superseded != want {
 			t.Errorf("with the error %v: superseded is %v, want %v", ctx.Err(), change.superseded, want)
 		}

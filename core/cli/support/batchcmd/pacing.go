@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// Pacing holds the flags for wire.Pacing.
-type Pacing struct {
+// PacingOptions holds the flags for wire.Pacing.
+type PacingOptions struct {
 	canary, parallel command.CountOrPercent
 	maxFailed        int
 	// parallelOnCommandLine is true only if --parallel is on the command line. The "parallel" setting in the configuration
@@ -20,7 +20,7 @@ type Pacing struct {
 }
 
 // Flags returns --canary, --parallel and --max-failed.
-func (o *Pacing) Flags() command.Flags {
+func (o *PacingOptions) Flags() command.Flags {
 	return command.Flags{
 		command.NumberOrPercent(&o.canary, "canary", 0, "wait for `N` machines, or N%, to succeed before starting the rest"),
 		command.NumberOrPercent(&o.parallel, "parallel", 0,
@@ -31,7 +31,7 @@ func (o *Pacing) Flags() command.Flags {
 }
 
 // Check returns an error for a value that is out of range.
-func (o *Pacing) Check() error {
+func (o *PacingOptions) Check() error {
 	if o.canary.N < 0 || o.maxFailed < 0 || (o.parallelOnCommandLine && o.parallel.N < 1) {
 		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
 	}
@@ -39,10 +39,10 @@ func (o *Pacing) Check() error {
 }
 
 // HasLimits reports whether the flags set any limit.
-func (o *Pacing) HasLimits() bool { return o.Value(1, false) != wire.Pacing{} }
+func (o *PacingOptions) HasLimits() bool { return o.ForBatchSize(1, false) != wire.Pacing{} }
 
-// Value returns the pacing for a batch of this size. A change with phases stops at its first failure by default.
-func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
+// ForBatchSize returns the pacing for a batch of this size. A change with phases stops at its first failure by default.
+func (o *PacingOptions) ForBatchSize(machines int, phased bool) wire.Pacing {
 	pacing := wire.Pacing{Canary: o.canary.Of(machines), MaxFailed: o.maxFailed}
 	if phased && !o.MaxFailedGiven {
 		pacing.MaxFailed = 1
@@ -53,9 +53,9 @@ func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
 	return pacing
 }
 
-// ReuseBatchLimits handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
+// ReusePercentLimits handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
 // numbers. The selector may now match a different number of machines, and the plane refuses a change of pacing.
-func (o *Pacing) ReuseBatchLimits(ctx context.Context, client *Client, request *batch.Request) error {
+func (o *PacingOptions) ReusePercentLimits(ctx context.Context, client *Client, request *batch.Request) error {
 	if !o.canary.IsPercent && !o.parallel.IsPercent {
 		return nil
 	}

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// Printer returns the batch.Printer that writes to the command's standard error.
-func Printer(c *command.Call) batch.Printer { return printer{c} }
+// NewStderrPrinter returns the batch.Printer that writes to the command's standard error.
+func NewStderrPrinter(c *command.Call) batch.Printer { return printer{c} }
 
 type printer struct{ call *command.Call }
 

@@ -7,20 +7,20 @@ import (
 	"fleet.example/fleet/core/keyring"
 )
 
-// Artifacts returns the source of the artifacts for all machines of the command.
-func (e *Env) Artifacts() (*addplugins.Composer, error) {
+// ArtifactComposer returns the source of the artifacts for all machines of the command.
+func (e *Env) ArtifactComposer() (*addplugins.Composer, error) {
 	signers, err := e.ArtifactSigners()
 	if err != nil {
 		return nil, err
 	}
-	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), Signers: signers, Catalog: e.Catalog, SigningKey: e.artifactKey, Notef: e.Call.Notef})
+	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), Signers: signers, Catalog: e.PluginCatalog, SigningKey: e.openArtifactSigningKey, Notef: e.Call.Notef})
 	return e.artifacts.Load(), nil
 }
 
-// artifactKey returns the key that signs an artifact with plugins.
-func (e *Env) artifactKey() (ssh.Signer, func(), error) {
+// openArtifactSigningKey returns the key that signs an artifact with plugins.
+func (e *Env) openArtifactSigningKey() (ssh.Signer, func(), error) {
 	plane, _ := e.Call.Factory.Plane() // a user who is not logged in can install too
-	key, release, err := keyring.OpenLoginKey(e.Call.Call, "--sign-key", e.SignKey, plane)
+	key, release, err := keyring.OpenLoginKey(e.Call.Call, "--sign-key", e.ArtifactSignKeyFile, plane)
 	if err == nil && keyring.NeedsTouch(key) {
 		e.Call.Notef("touch your security key %s to sign the agent with its plugins", ssh.FingerprintSHA256(key.PublicKey()))
 	}

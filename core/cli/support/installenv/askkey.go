@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// AskHostKey returns a function that asks the user to confirm a host key. The prompt shows the key and any
+// HostKeyPrompt returns a function that asks the user to confirm a host key. The prompt shows the key and any
 // evidence for or against it, such as a known_hosts entry. As in ssh, the user must answer "yes" or enter the
 // key's fingerprint (R2).
-func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
+func HostKeyPrompt(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
 		release, err := promptlock.Acquire(ctx, c.Stdin)
 		if err != nil {

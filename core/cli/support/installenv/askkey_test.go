@@ -28,7 +28,7 @@ func TestOnlyYesOrFingerprintConfirmsHostKey(t *testing.T) { // R2
 		"":          false,
 	} {
 		c := &command.Call{Stdin: strings.NewReader(input), Stderr: command.NewText(io.Discard)}
-		if got, err := AskHostKey(c)(t.Context(), hostkey.SeenKey{Key: key}); got != want || err != nil {
+		if got, err := HostKeyPrompt(c)(t.Context(), hostkey.SeenKey{Key: key}); got != want || err != nil {
 			t.Errorf("%q: got %t, error %v", input, got, err)
 		}
 	}

@@ -13,32 +13,32 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// Destination holds the flags that say how to reach a HOST, and how its host key is confirmed.
-type Destination struct {
-	SSH          sshconfig.Flags // with paths as they were typed
-	Fingerprints []string
-	trust        string
+// DestinationOptions holds the flags that say how to reach a HOST, and how its host key is confirmed.
+type DestinationOptions struct {
+	SSH                 sshconfig.Flags // with paths as they were typed
+	HostKeyFingerprints []string
+	trustedEvidence     string
 }
 
 // Flags returns all flags.
-func (d *Destination) Flags() command.Flags { return d.SSHFlags().With(d.ConfirmFlags()...) }
+func (d *DestinationOptions) Flags() command.Flags { return d.SSHFlags().With(d.HostKeyFlags()...) }
 
 // SSHFlags returns the flags that ssh has too.
-func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.SSH) }
+func (d *DestinationOptions) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.SSH) }
 
-// ConfirmFlags returns the flags that confirm host keys without a prompt.
-func (d *Destination) ConfirmFlags() command.Flags {
+// HostKeyFlags returns the flags that confirm host keys without a prompt.
+func (d *DestinationOptions) HostKeyFlags() command.Flags {
 	return command.Flags{
-		command.Strings(&d.Fingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
-		command.Choice(&d.trust, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
+		command.Strings(&d.HostKeyFingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
+		command.Choice(&d.trustedEvidence, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
 			"known_hosts", "cert-authority", "unchanged"),
 	}.InHelpSection("SSH")
 }
 
 const trustFlag = "trust"
 
-// Check refuses an invalid HOST or port before fleet prompts or connects.
-func (d *Destination) Check(c *command.Call, hosts ...string) error {
+// CheckHostsAndPort refuses an invalid HOST or port before fleet prompts or connects.
+func (d *DestinationOptions) CheckHostsAndPort(c *command.Call, hosts ...string) error {
 	for _, h := range hosts {
 		if _, err := sshconfig.ParseDestination(h); err != nil {
 			return err
@@ -51,17 +51,17 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 	return nil
 }
 
-// Confirmation returns what --fingerprint and --trust confirm.
-func (d *Destination) Confirmation(c *command.Call) (ssh.HostKeyOptions, error) {
-	fingerprints, err := hostkey.ParseFingerprints(d.Fingerprints)
+// HostKeyConfirmation returns what --fingerprint and --trust confirm.
+func (d *DestinationOptions) HostKeyConfirmation(c *command.Call) (ssh.HostKeyOptions, error) {
+	fingerprints, err := hostkey.ParseFingerprints(d.HostKeyFingerprints)
 	again := func(fingerprint string) string {
 		return c.RerunCommand(command.WithoutFlags(trustFlag), command.WithExtraFlagValue("fingerprint", fingerprint))
 	}
-	return ssh.HostKeyOptions{Fingerprints: fingerprints, TrustSource: d.trust, CommandWithFingerprint: again}, err
+	return ssh.HostKeyOptions{Fingerprints: fingerprints, TrustSource: d.trustedEvidence, CommandWithFingerprint: again}, err
 }
 
-// Find interprets a HOST argument, which can be the name of a machine.
-func (d *Destination) Find(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
+// ResolveHostArg interprets a HOST argument, which can be the name of a machine.
+func (d *DestinationOptions) ResolveHostArg(ctx context.Context, c *factory.Call, word string) (factory.HostArgument, error) {
 	return factory.ResolveHostArgument(ctx, c, word, d.SSH.WithAbsolutePaths())
 }
 

@@ -65,7 +65,7 @@ func (p *progress) printStep(s wire.Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	p.clear()
+	p.eraseLocked()
 	detail := s.Detail
 	if _, err := hex.DecodeString(detail); err == nil && len(detail) == 2*sha256.Size {
 		detail = "artifact " + detail[:12]
@@ -79,8 +79,8 @@ func (p *progress) printStep(s wire.Step) {
 	p.w.Printf("%-12s %-8s %6d ms%s\n", s.Name, s.Status, s.MS, detail)
 }
 
-// showStatus shows the current step in the spinner.
-func (p *progress) showStatus(format string, args ...any) {
+// setSpinnerStatus shows the current step in the spinner.
+func (p *progress) setSpinnerStatus(format string, args ...any) {
 	if p.quiet || !p.animates {
 		return
 	}
@@ -94,7 +94,7 @@ func (p *progress) showStatus(format string, args ...any) {
 		return
 	}
 
-	p.clear()
+	p.eraseLocked()
 	var t *time.Timer
 	t = time.AfterFunc(spinnerDelay, func() {
 		p.mu.Lock()
@@ -128,7 +128,7 @@ func (p *progress) showUpload(n, total int64) {
 	defer p.mu.Unlock()
 
 	if p.bar == nil || p.spinnerText != nil {
-		p.clear()
+		p.eraseLocked()
 		p.display = p.newContainer()
 		p.bar = p.display.New(total, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
 			mpb.BarWidth(36), mpb.BarRemoveOnComplete(),
@@ -143,14 +143,14 @@ func (p *progress) newContainer() *mpb.Progress {
 	return mpb.New(mpb.WithOutput(p.w.Raw()), mpb.WithRefreshRate(100*time.Millisecond))
 }
 
-func (p *progress) Done() {
+func (p *progress) Erase() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.clear()
+	p.eraseLocked()
 }
 
-// clear removes the progress line.
-func (p *progress) clear() {
+// eraseLocked removes the progress line.
+func (p *progress) eraseLocked() {
 	if p.spinnerTimer != nil {
 		p.spinnerTimer.Stop()
 	}
@@ -161,24 +161,24 @@ func (p *progress) clear() {
 	p.spinnerTimer, p.display, p.bar, p.spinnerText = nil, nil, nil, nil
 }
 
-// AskHostKey returns a callback that erases the progress line and then prompts the user to confirm a host key.
-func (p *progress) AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
-	question := AskHostKey(c)
+// HostKeyPrompt returns a callback that erases the progress line and then prompts the user to confirm a host key.
+func (p *progress) HostKeyPrompt(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
+	question := HostKeyPrompt(c)
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
-		p.Done()
+		p.Erase()
 		return question(ctx, m)
 	}
 }
 
-// ShowProgress makes the installer report its steps on standard error. The caller must call Done on the result.
+// ShowProgress makes the installer report its steps on standard error. The caller must call Erase on the result.
 func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	p := newProgress(c)
 	installer.OnStep = p.printStep
-	installer.Noticef = p.showStatus
+	installer.Noticef = p.setSpinnerStatus
 	installer.OnUploadProgress = p.showUpload
 	withPassword := installer.SudoWithPassword
 	installer.SudoWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
-		p.Done()
+		p.Erase()
 		return withPassword(ctx, conn)
 	}
 	p.eraseBeforeLoginPrompts(&installer.Connector)
@@ -193,14 +193,14 @@ func (p *progress) eraseBeforeLoginPrompts(connector *ssh.Connector) {
 
 	if ask := connector.ProxyPrompts.Ask; ask != nil {
 		connector.ProxyPrompts.Ask = func(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
-			p.Done()
+			p.Erase()
 			return ask(ctx, q)
 		}
 	}
 
 	if terminal := connector.Resolver.Terminal; terminal != nil {
 		connector.Resolver.Terminal = func() *sshconfig.MatchExecTerminal {
-			p.Done()
+			p.Erase()
 			return terminal()
 		}
 	}
@@ -213,6 +213,6 @@ type erasingWriter struct {
 }
 
 func (e erasingWriter) Write(b []byte) (int, error) {
-	e.progress.Done()
+	e.progress.Erase()
 	return e.w.Write(b)
 }

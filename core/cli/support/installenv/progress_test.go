@@ -124,9 +124,9 @@ const stepLines = "connect      ok            3 ms  dana@box\n" +
 	"match        failed        1 ms\n"
 
 func playSteps(p *progress, between func(what string)) {
-	p.showStatus("connect")
+	p.setSpinnerStatus("connect")
 	p.printStep(wire.Step{Name: "connect", Status: wire.StepOK, MS: 3, Detail: "dana@box"})
-	p.showStatus("upload")
+	p.setSpinnerStatus("upload")
 
 	for i := int64(1); i <= 10; i++ {
 		p.showUpload(i*540<<10, 5400<<10)
@@ -136,13 +136,13 @@ func playSteps(p *progress, between func(what string)) {
 	}
 
 	p.printStep(wire.Step{Name: "upload", Status: wire.StepOK, MS: 1234, Detail: "5.4 MiB by sftp"})
-	p.showStatus("service")
+	p.setSpinnerStatus("service")
 	between("service")
-	p.showStatus("waiting for \x1b[2Ja unit whose name is %s", strings.Repeat("very ", 40)+"long")
+	p.setSpinnerStatus("waiting for \x1b[2Ja unit whose name is %s", strings.Repeat("very ", 40)+"long")
 	between("waiting for")
 	p.printStep(wire.Step{Name: "service", Status: wire.StepOK, MS: 10})
 	p.printStep(wire.Step{Name: "match", Status: wire.StepFailed, MS: 1, Detail: "said later"})
-	p.Done()
+	p.Erase()
 }
 
 func TestProgressLineIsRemovedFromTerminal(t *testing.T) {
@@ -199,11 +199,11 @@ func TestFileGetsOnlyStepLines(t *testing.T) {
 func TestProgressLeavesNoGoroutine(t *testing.T) {
 	x := newTerminal(t, 80)
 	p := &progress{w: command.NewText(x.tty), animates: true}
-	p.showStatus("something that is interrupted")
-	p.Done() // end the step before its spinner appears
-	p.showStatus("something that is interrupted")
+	p.setSpinnerStatus("something that is interrupted")
+	p.Erase() // end the step before its spinner appears
+	p.setSpinnerStatus("something that is interrupted")
 	x.until(t, "interrupted")
-	p.Done()
+	p.Erase()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()

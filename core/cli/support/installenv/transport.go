@@ -11,13 +11,13 @@ import (
 	"fleet.example/fleet/transports/direct"
 )
 
-// transport returns a transport plugin for one connection. The "direct" transport is an exception and runs in this process,
+// startTransport returns a transport plugin for one connection. The "direct" transport is an exception and runs in this process,
 // because starting a plugin would take longer than opening its TCP connection.
-func (e *Env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
+func (e *Env) startTransport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
 	if name == direct.Describe("").Name {
 		return directTransport{th}, nil
 	}
-	t, err := e.plugins.AcquireTransport(ctx, name, th)
+	t, err := e.runningPlugins.AcquireTransport(ctx, name, th)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}

@@ -15,8 +15,8 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 	}
 	defer l.Close()
 
-	e := &Env{plugins: &plugin.Pool{Catalog: &plugin.Catalog{}}} // there are no plugins
-	tr, err := e.transport(t.Context(), "direct", sdk.NoTransportHost{})
+	e := &Env{runningPlugins: &plugin.Pool{Catalog: &plugin.Catalog{}}} // there are no plugins
+	tr, err := e.startTransport(t.Context(), "direct", sdk.NoTransportHost{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 	}
 
 	conn.Close()
-	if _, err := e.transport(t.Context(), "proxyjump", sdk.NoTransportHost{}); err == nil {
+	if _, err := e.startTransport(t.Context(), "proxyjump", sdk.NoTransportHost{}); err == nil {
 		t.Error("the transport proxyjump started without its plugin")
 	}
 }

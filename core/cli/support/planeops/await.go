@@ -45,7 +45,7 @@ func PollUntil(
 		case ctx.Err() != nil:
 			return m, ctx.Err()
 		case timeoutCtx.Err() != nil:
-			return m, notReachedError(m, want, limit)
+			return m, stateTimeoutError(m, want, limit)
 		case fault.Of(err).ExitStatus != fault.Unreachable:
 			return m, err
 		}
@@ -54,8 +54,8 @@ func PollUntil(
 	return m, nil
 }
 
-// notReachedError returns the error for a machine that did not reach the wanted state in time.
-func notReachedError(m wire.Machine, want string, limit time.Duration) error {
+// stateTimeoutError returns the error for a machine that did not reach the wanted state in time.
+func stateTimeoutError(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineNameOrID(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",

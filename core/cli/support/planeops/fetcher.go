@@ -13,19 +13,19 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Fetcher returns the current record of a machine.
-type Fetcher func(ctx context.Context, id string) (wire.Machine, error)
+// MachineFetcher returns the current record of a machine.
+type MachineFetcher func(ctx context.Context, id string) (wire.Machine, error)
 
-// NewFetcher returns a fetcher for a command that polls the given machines. It is safe for concurrent use.
-func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machines []lookup.Machine) Fetcher {
+// NewMachineFetcher returns a fetcher for a command that polls the given machines. It is safe for concurrent use.
+func NewMachineFetcher(client *planeclient.Client, selection *fanout.Selection, machines []lookup.Machine) MachineFetcher {
 	if len(machines) <= 1 {
 		return client.Machine
 	}
 
 	cache := &machineCache{
-		client:        client,
-		selector:      selection.LabelSelector(),
-		refreshDelays: backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay},
+		client:           client,
+		fallbackSelector: selection.LabelSelector(),
+		refreshDelays:    backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay},
 	}
 
 	for _, m := range machines {
@@ -38,15 +38,15 @@ func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machine
 // machineCache caches the records of the selected machines. It fetches them all in one request, so that waiting for a
 // thousand machines costs the plane no more than waiting for one. Calls within one interval share the response.
 type machineCache struct {
-	client   *planeclient.Client
-	selector string
-	ids      []string
+	client           *planeclient.Client
+	fallbackSelector string
+	ids              []string
 
 	mu            sync.Mutex
 	refreshDelays backoff.Delays // how long each response is used
 	expiresAt     time.Time
 	byID          map[string]wire.Machine
-	err           error // the error of the last request
+	lastFetchErr  error // the error of the last request
 }
 
 func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, error) {
@@ -59,11 +59,11 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 			return wire.Machine{}, ctx.Err()
 		}
 		c.byID = byID
-		c.err = err
+		c.lastFetchErr = err
 		c.expiresAt = time.Now().Add(c.refreshDelays.Next())
 	}
-	if c.err != nil {
-		return wire.Machine{}, c.err
+	if c.lastFetchErr != nil {
+		return wire.Machine{}, c.lastFetchErr
 	}
 
 	if m, ok := c.byID[id]; ok {
@@ -75,14 +75,14 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 
 // fetchAll returns the selected machines, keyed by ID.
 func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, error) {
-	byID, err := c.client.Resolve(ctx, c.ids)
+	byID, err := c.client.ResolveMachines(ctx, c.ids)
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
 		return byID, err
 	}
 
 	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
 	// other selectors depend on machine state, which changes while fleet waits.
-	list, err := c.client.Machines(ctx, wire.MachineFilter{Selector: c.selector})
+	list, err := c.client.Machines(ctx, wire.MachineFilter{Selector: c.fallbackSelector})
 	byID = make(map[string]wire.Machine, len(list.Machines))
 	for _, m := range list.Machines {
 		byID[m.ID] = m

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// FindAtPlane returns a function that looks up a MACHINE argument at the plane.
-func FindAtPlane(client *planeclient.Client) fanout.FindFunc {
+// PlaneFindFunc returns a function that looks up a MACHINE argument at the plane.
+func PlaneFindFunc(client *planeclient.Client) fanout.FindFunc {
 	return func(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 		m, err := fanout.FindUndisputedMachine(ctx, c, client, word)
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err

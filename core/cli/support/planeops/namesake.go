@@ -64,9 +64,9 @@ func (n Namesake) Advice() string {
 		n, phrase.Sanitize(n.ID))
 }
 
-// KnownLinks loads this workstation's SSH links for Namesakes. Errors are ignored, because the links are optional.
+// LinksOrNil loads this workstation's SSH links for Namesakes. Errors are ignored, because the links are optional.
 // They add detail to a warning and help to recognize a reinstall.
-func KnownLinks(p *localstate.Plane) []localstate.Link {
+func LinksOrNil(p *localstate.Plane) []localstate.Link {
 	links, _ := p.Links().All()
 	return links
 }

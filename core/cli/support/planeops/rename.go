@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// RenameDevice renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
-func RenameDevice(
+// RenameAndRelabel renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
+func RenameAndRelabel(
 	ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string,
 ) (wire.Machine, error) {
 	signed, err := plane.TeamEntries().Get(m.ID)
@@ -26,11 +26,11 @@ func RenameDevice(
 		return m, err
 	}
 
-	if err := relabelDeleted(c.Factory.Dirs, plane, signed, name); err != nil {
+	if err := relabelDeletedMachines(c.Factory.Dirs, plane, signed, name); err != nil {
 		return renamed, err
 	}
 
-	if err := relabelReplaced(ctx, plane, client, m.Name, name); err != nil {
+	if err := relabelReplacedMachines(ctx, plane, client, m.Name, name); err != nil {
 		const label = naming.ReplacedByLabel + "="
 		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", m.Name, fault.Of(err).Msg,
 			command.Quote("fleet", "label", "-l", label+m.Name, label+name))
@@ -66,9 +66,9 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 	return m, nil
 }
 
-// relabelReplaced keeps the devices that a machine has replaced in its events, and out of those of the next machine with
+// relabelReplacedMachines keeps the devices that a machine has replaced in its events, and out of those of the next machine with
 // its former name.
-func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *planeclient.Client, former, name string) error {
+func relabelReplacedMachines(ctx context.Context, plane *localstate.Plane, client *planeclient.Client, former, name string) error {
 	if former == name || wire.CheckName(former) != nil {
 		return nil
 	}
@@ -89,7 +89,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 			return err
 		}
 
-		if _, err := client.Label(ctx, old.ID, req); err != nil {
+		if _, err := client.UpdateLabels(ctx, old.ID, req); err != nil {
 			return err
 		}
 		if signed.Labels[naming.ReplacedByLabel] != former { // the plane must not get this label signed for other machines (R48)
@@ -103,9 +103,9 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 	return nil
 }
 
-// relabelDeleted keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
+// relabelDeletedMachines keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
 // rename is "former". A machine that chose its own name has taken nobody's place.
-func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
+func relabelDeletedMachines(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
 	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasSelfChosenName() {
 		return nil
 	}

@@ -27,29 +27,29 @@ func canOfferLogin(c *factory.Call) bool {
 	return c.Interactive() && !c.WantsJSON() && c.Factory.CanRenewLogin()
 }
 
-// withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
-func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
+// retryAfterLogin calls try(). If only the login is missing, it offers to log in, and tries again.
+func (m *opener) retryAfterLogin(ctx context.Context, c *factory.Call, try func() error) error {
 	if canOfferLogin(c) && fanout.SelectedMachines(ctx) == nil {
 		c.Factory.SkipLoginOffer()
 	}
-	if err := try(); !m.shouldOfferLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
+	if err := try(); !m.shouldOfferLogin(ctx, c, err) || !m.userAgreesToLogin(ctx, c.Call) {
 		return err
 	}
 
 	err := c.Factory.RenewLogin()
-	m.mayLogIn.Store(reach.IsAgentUnreachable(err))
+	m.userAgreedToLogin.Store(reach.IsAgentUnreachable(err))
 	if err != nil {
 		return err
 	}
 
-	m.forgetFailures()
+	m.resetFailuresAndClient()
 	return try()
 }
 
 const loginReason, loginAction = "your login has expired", "log in again"
 
-func (m *opener) agreesToLogin(ctx context.Context, c *command.Call) bool {
-	if m.mayLogIn.Load() {
+func (m *opener) userAgreesToLogin(ctx context.Context, c *command.Call) bool {
+	if m.userAgreedToLogin.Load() {
 		return true
 	}
 	if person := m.attendingUser.Load(); person != nil {
@@ -63,8 +63,8 @@ func confirmLogin(ctx context.Context, c *command.Call) bool {
 	return yes
 }
 
-func (m *opener) relayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
-	err = m.withLogin(ctx, c, func() (err error) {
+func (m *opener) connectRelayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *relayTarget, err error) {
+	err = m.retryAfterLogin(ctx, c, func() (err error) {
 		t, err = m.connectRelay(ctx, c, machine)
 		return err
 	})
@@ -75,7 +75,7 @@ func (m *opener) findWithLogin(ctx context.Context, c *factory.Call, word string
 	if !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.find(ctx, c, word)
 	}
-	err = m.withLogin(ctx, c, func() (err error) {
+	err = m.retryAfterLogin(ctx, c, func() (err error) {
 		machine, err = m.find(ctx, c, word)
 		return err
 	})

@@ -21,14 +21,14 @@ import (
 // happens while a laptop sleeps. It is safe for concurrent use.
 type reconnectingTarget struct {
 	opener  *opener
-	current atomic.Pointer[target]
+	current atomic.Pointer[relayTarget]
 
 	lifetime context.Context // ends at Close
 	cancel   context.CancelFunc
 	renewals sync.WaitGroup
 
-	mu      sync.Mutex
-	renewal *renewal // the last one, unless it has succeeded
+	mu          sync.Mutex
+	lastRenewal *renewal // the last one, unless it has succeeded
 }
 
 // renewal is one attempt to replace a relay. It outlives the request that has started it, because it can wait for the
@@ -38,7 +38,7 @@ type renewal struct {
 	err  error // set under reconnectingTarget.mu, before done is closed
 }
 
-func newReconnectingTarget(m *opener, first *target) *reconnectingTarget {
+func newReconnectingTarget(m *opener, first *relayTarget) *reconnectingTarget {
 	l := &reconnectingTarget{opener: m}
 	l.lifetime, l.cancel = context.WithCancel(context.Background())
 	l.current.Store(first)
@@ -64,7 +64,7 @@ func (l *reconnectingTarget) Name() string { return l.current.Load().Name() }
 
 // Dial implements reach.Target.
 func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
-	err = l.withRelay(ctx, func(t *target) (err error) {
+	err = l.doWithRenewal(ctx, func(t *relayTarget) (err error) {
 		conn, err = t.Dial(ctx)
 		return err
 	})
@@ -73,7 +73,7 @@ func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error
 
 // Token implements reach.Target.
 func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
-	err = l.withRelay(ctx, func(t *target) (err error) {
+	err = l.doWithRenewal(ctx, func(t *relayTarget) (err error) {
 		token, err = t.Token(ctx, renew)
 		return err
 	})
@@ -94,15 +94,15 @@ func (l *reconnectingTarget) Close() error {
 	return l.current.Load().Close()
 }
 
-// withRelay makes a request at the current relay, and again at a new one if needed.
-func (l *reconnectingTarget) withRelay(ctx context.Context, request func(*target) error) error {
+// doWithRenewal makes a request at the current relay, and again at a new one if needed.
+func (l *reconnectingTarget) doWithRenewal(ctx context.Context, request func(*relayTarget) error) error {
 	t := l.current.Load()
 	err := request(t)
 	if l.opener.attendingUser.Load() == nil || !(isRelayExpired(err) || needsLogin(err)) {
 		return err
 	}
 
-	if r := l.renew(t); r != nil {
+	if r := l.startOrJoinRenewal(t); r != nil {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -118,24 +118,24 @@ func (l *reconnectingTarget) withRelay(ctx context.Context, request func(*target
 	return request(l.current.Load())
 }
 
-// renew returns the attempt that replaces a relay, or nil if there is nothing to wait for.
-func (l *reconnectingTarget) renew(old *target) *renewal {
+// startOrJoinRenewal returns the attempt that replaces a relay, or nil if there is nothing to wait for.
+func (l *reconnectingTarget) startOrJoinRenewal(old *relayTarget) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	if l.current.Load() != old || l.lifetime.Err() != nil {
 		return nil
 	}
-	if r := l.renewal; r != nil && (r.err == nil || isRelayEnded(r.err)) {
+	if r := l.lastRenewal; r != nil && (r.err == nil || isRelayEnded(r.err)) {
 		return r
 	}
 
 	r := &renewal{done: make(chan struct{})}
-	l.renewal = r
+	l.lastRenewal = r
 	l.renewals.Go(func() {
 		defer close(r.done)
-		l.opener.forgetFailures()
-		next, err := l.opener.relayWithLogin(l.lifetime, old.call, old.machine)
+		l.opener.resetFailuresAndClient()
+		next, err := l.opener.connectRelayWithLogin(l.lifetime, old.call, old.machine)
 
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -144,7 +144,7 @@ func (l *reconnectingTarget) renew(old *target) *renewal {
 			return
 		}
 
-		l.renewal = nil
+		l.lastRenewal = nil
 		l.current.Store(next)
 		old.Close()
 	})
@@ -153,28 +153,28 @@ func (l *reconnectingTarget) renew(old *target) *renewal {
 }
 
 // renewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
-func (t *target) renewalError(err error) error {
+func (t *relayTarget) renewalError(err error) error {
 	switch f := fault.Of(err); {
 	case isRelayExpired(err):
 		return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s", f.Msg)
 	case !isRelayEnded(err) && (f.ExitStatus == fault.Refused || f.ExitStatus == fault.NeedPerson || f.ExitStatus == fault.NotFound || f.ExitStatus == fault.Usage):
-		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
+		return t.relayEndedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return err
 }
 
-func isRelayExpired(err error) bool { return errors.As(err, new(expiredError)) }
+func isRelayExpired(err error) bool { return errors.As(err, new(relayExpiredError)) }
 
-// forgetFailures lets the command ask for relays again, with the present login.
-func (m *opener) forgetFailures() {
+// resetFailuresAndClient lets the command ask for relays again, with the present login.
+func (m *opener) resetFailuresAndClient() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.isClientStale = true
-	clear(m.errByMachine)
+	clear(m.requestErrByMachine)
 }
 
-// notef tells the person why the command waits.
-func (m *opener) notef(c *command.Call, format string, args ...any) {
+// showWaitStatus tells the person why the command waits.
+func (m *opener) showWaitStatus(c *command.Call, format string, args ...any) {
 	m.hasAnnouncedWait.Store(true)
 	if person := m.attendingUser.Load(); person != nil {
 		(*person).SetStatus(fmt.Sprintf(format, args...))

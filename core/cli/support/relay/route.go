@@ -19,9 +19,9 @@ const (
 
 // routeInputs holds everything that decides the route to one machine.
 type routeInputs struct {
-	viaDepot        bool // --via-depot
-	orDepot         bool // --or-depot
-	orDepotDisabled bool // --or-depot=false
+	forceRelay            bool // --via-depot
+	relayIfUnlinked       bool // --or-depot
+	relayFallbackDisabled bool // --or-depot=false
 
 	hasLink  bool
 	hasDepot bool
@@ -37,11 +37,11 @@ type routeInputs struct {
 // chooseRoute uses a machine's link if it has one, and otherwise a relay. Scripts get a relay only if they ask for it.
 func chooseRoute(s routeInputs) route {
 	switch {
-	case s.viaDepot:
+	case s.forceRelay:
 		return overRelay
-	case s.hasLink, s.orDepotDisabled:
+	case s.hasLink, s.relayFallbackDisabled:
 		return overLink
-	case s.orDepot:
+	case s.relayIfUnlinked:
 		return overRelay
 	case !s.hasDepot:
 		return overLink
@@ -68,13 +68,13 @@ func (s routeInputs) isAttended() bool {
 func (m *opener) routeInputsFor(c *factory.Call, machine lookup.Machine, many bool) routeInputs {
 	flags := cmdflags.RelayOptionsOf(c.Call)
 	s := routeInputs{
-		viaDepot:         flags.ViaDepot,
-		orDepot:          flags.FallBackToDepot,
-		orDepotDisabled:  flags.FallBackGiven && !flags.FallBackToDepot,
-		hasLink:          machine.Link != nil,
-		inSelection:      many,
-		isSmallSelection: m.isSmallSelection,
-		interactive:      m.interactive || c.Interactive(),
+		forceRelay:            flags.ViaDepot,
+		relayIfUnlinked:       flags.FallBackToDepot,
+		relayFallbackDisabled: flags.FallBackGiven && !flags.FallBackToDepot,
+		hasLink:               machine.Link != nil,
+		inSelection:           many,
+		isSmallSelection:      m.isSmallSelection,
+		interactive:           m.interactive || c.Interactive(),
 	}
 	if s.hasLink { // the remaining facts cost file reads, and cannot change the route
 		return s

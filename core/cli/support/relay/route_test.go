@@ -13,9 +13,9 @@ func TestChooseRoute(t *testing.T) {
 	scripted := func(s *routeInputs) { s.scripted = true }
 	linked := func(s *routeInputs) { s.hasLink = true }
 	noDepot := func(s *routeInputs) { s.hasDepot = false }
-	orDepot := func(s *routeInputs) { s.orDepot = true }
-	notOrDepot := func(s *routeInputs) { s.orDepotDisabled = true }
-	viaDepot := func(s *routeInputs) { s.viaDepot = true }
+	orDepot := func(s *routeInputs) { s.relayIfUnlinked = true }
+	notOrDepot := func(s *routeInputs) { s.relayFallbackDisabled = true }
+	viaDepot := func(s *routeInputs) { s.forceRelay = true }
 	with := func(s routeInputs, changes ...func(*routeInputs)) routeInputs {
 		for _, change := range changes {
 			change(&s)
@@ -70,7 +70,7 @@ func TestRejectedLoginFallsBackOnlyWhenAttended(t *testing.T) {
 		{"sessions of a few machines", routeInputs{interactive: true, inSelection: true, isSmallSelection: true}, true},
 		{"other selections", routeInputs{interactive: true, inSelection: true}, false},
 		{"pipeline", routeInputs{hasTerminal: true}, false},
-		{"--or-depot", routeInputs{orDepot: true}, false},
+		{"--or-depot", routeInputs{relayIfUnlinked: true}, false},
 	} {
 		if got := tc.in.isAttended(); got != tc.want {
 			t.Errorf("%s: falls back to a relay: %v, want %v", tc.name, got, tc.want)
@@ -86,7 +86,7 @@ func TestRelayFlagFor(t *testing.T) {
 		"host_key_type":  "", // a relay must not hide a wrong host key
 		"agent_down":     "",
 	} {
-		if got := relayFlagFor(code); got != want {
+		if got := relayFlagForError(code); got != want {
 			t.Errorf("hint for %s suggests %q, want %q", code, got, want)
 		}
 	}

@@ -24,7 +24,7 @@ const (
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
 func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
-	m.dialsLater = selection.PrintsList() || selection.DryRun
+	m.defersConnecting = selection.PrintsList() || selection.DryRun
 	machines, err := selection.ResolveMachines(ctx, c, m.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
 	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
@@ -65,7 +65,7 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	}
 
 	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).FallBackToDepot {
-		markUnreachable(c, machines)
+		skipAsUnlinked(c, machines)
 		return nil
 	}
 
@@ -102,7 +102,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 	case isStored: // it works without the plane
 		return nil
 	case needsLogin(planeErr), reach.IsAgentUnreachable(planeErr):
-		return errWithoutPlane(machine, planeErr)
+		return errCannotRequestRelay(machine, planeErr)
 	}
 	return nil // a token may be unable to read machines; the order then shows whether the machine is absent
 }
@@ -120,7 +120,7 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 	presence := map[string]string{}
 	if len(machines) > maxUnpromptedRelays {
 		_, err = client.EachMachine(timeoutCtx, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
-			presence[row.ID] = presenceOf(row)
+			presence[row.ID] = presenceOrStopped(row)
 			return nil
 		})
 	} else {
@@ -129,7 +129,7 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 			if row, err = client.Machine(timeoutCtx, machine.ID); err != nil {
 				break
 			}
-			presence[machine.ID] = presenceOf(row)
+			presence[machine.ID] = presenceOrStopped(row)
 		}
 	}
 
@@ -140,8 +140,8 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 	return presence, err
 }
 
-// presenceOf returns wire.LifecycleStopped for an agent that announced its stop, although it counts as present for a while.
-func presenceOf(row wire.Machine) string {
+// presenceOrStopped returns wire.LifecycleStopped for an agent that announced its stop, although it counts as present for a while.
+func presenceOrStopped(row wire.Machine) string {
 	if row.Lifecycle.State == wire.LifecycleStopped {
 		return wire.LifecycleStopped
 	}
@@ -176,7 +176,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 
 	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).FallBackToDepot, c.Interactive() && !c.WantsJSON()) {
 	case refuse:
-		markUnreachable(c, awaited)
+		skipAsUnlinked(c, awaited)
 	case askUser:
 		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.FoldedNamesWithCount(labels))
 		c.Notef("for many machines, an order is cheaper: %s", fanout.RunCommandHint(c.Call, labels))
@@ -194,10 +194,10 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 	return nil
 }
 
-// markUnreachable makes machines fail for their missing link, as they do in a script.
-func markUnreachable(c *factory.Call, machines []*lookup.Machine) {
+// skipAsUnlinked makes machines fail for their missing link, as they do in a script.
+func skipAsUnlinked(c *factory.Call, machines []*lookup.Machine) {
 	for _, machine := range machines {
 		machine.Relayed = false
-		machine.SkipErr = suggestRelay(c, fanout.NoSSHDestinationError(c, *machine))
+		machine.SkipErr = withRelayHint(c, fanout.NoSSHDestinationError(c, *machine))
 	}
 }

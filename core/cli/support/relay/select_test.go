@@ -50,7 +50,7 @@ func TestWhyNoRelay(t *testing.T) {
 func TestStoppedMachineFailsAlthoughItIsPresent(t *testing.T) {
 	for state, want := range map[string]string{wire.LifecycleRunning: "", wire.LifecycleStopped: wire.Absent} {
 		row := wire.Machine{Presence: wire.Present, Lifecycle: wire.MachineLifecycle{State: state}}
-		if err := whyNoRelay(kiosk, presenceOf(row), true, nil); codeOf(err) != want {
+		if err := whyNoRelay(kiosk, presenceOrStopped(row), true, nil); codeOf(err) != want {
 			t.Errorf("%s: got error %v, want code %q", state, err, want)
 		}
 	}

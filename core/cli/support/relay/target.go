@@ -38,8 +38,8 @@ const (
 	keepAliveInterval = time.Minute
 )
 
-// target is a reach.Target at a relay.
-type target struct {
+// relayTarget is a reach.Target at a relay.
+type relayTarget struct {
 	reach.Target
 	opener  *opener
 	call    *factory.Call
@@ -52,7 +52,7 @@ type target struct {
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, relay *localstate.Relay) (*target, error) {
+func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, relay *localstate.Relay) (*relayTarget, error) {
 	key, err := p.MachineKeys().SigningKey(machine.ID)
 	if err != nil {
 		return nil, err
@@ -64,25 +64,25 @@ func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localst
 	pass.Proxy = route.URL.Reveal()
 	pass.NoProxy = route.NoProxy
 
-	inner, err := m.links.OpenRelay(ctx, c, machine, &pass)
+	inner, err := m.linkReach.OpenRelay(ctx, c, machine, &pass)
 	if err != nil {
 		return nil, err
 	}
 
-	t := &target{Target: inner, opener: m, call: c, plane: p, machine: machine, relay: relay}
-	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
+	t := &relayTarget{Target: inner, opener: m, call: c, plane: p, machine: machine, relay: relay}
+	if err := t.connectWhileWatchingOrder(ctx, true, t.awaitMachine); err != nil {
 		inner.Close()
 		return nil, err
 	}
 
 	keep, stop := context.WithCancel(context.WithoutCancel(ctx))
 	t.stopKeepAlive = stop
-	t.keepAliveDone.Go(func() { t.keepOpen(keep) })
+	t.keepAliveDone.Go(func() { t.keepAliveLoop(keep) })
 	return t, nil
 }
 
 // awaitMachine connects, and tries again as long as only the machine is missing.
-func (t *target) awaitMachine(ctx context.Context) error {
+func (t *relayTarget) awaitMachine(ctx context.Context) error {
 	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: 2 * time.Second}
 	for {
 		_, err := t.Target.Token(ctx, false)
@@ -92,7 +92,7 @@ func (t *target) awaitMachine(ctx context.Context) error {
 	}
 }
 
-func (t *target) keepOpen(ctx context.Context) {
+func (t *relayTarget) keepAliveLoop(ctx context.Context) {
 	for backoff.Sleep(ctx, keepAliveInterval) {
 		client := agentclient.New(t.Target)
 		client.Identity(ctx) // the command reports what fails
@@ -101,8 +101,8 @@ func (t *target) keepOpen(ctx context.Context) {
 }
 
 // Dial implements reach.Target.
-func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
-	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
+func (t *relayTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = t.connectWhileWatchingOrder(ctx, false, func(ctx context.Context) (err error) {
 		conn, err = t.Target.Dial(ctx)
 		return err
 	})
@@ -110,8 +110,8 @@ func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
 }
 
 // Token implements reach.Target.
-func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
-	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
+func (t *relayTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+	err = t.connectWhileWatchingOrder(ctx, false, func(ctx context.Context) (err error) {
 		token, err = t.Target.Token(ctx, renew)
 		return err
 	})
@@ -119,18 +119,18 @@ func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err 
 }
 
 // Close implements reach.Target. The relay stays open for further commands.
-func (t *target) Close() error {
+func (t *relayTarget) Close() error {
 	t.stopKeepAlive()
 	t.keepAliveDone.Wait()
 	return t.Target.Close()
 }
 
-// connectWhileWatching calls connect(), and ends it early if the plane says that the machine will not come. `first` says
+// connectWhileWatchingOrder calls connect(), and ends it early if the plane says that the machine will not come. `first` says
 // that the command has not begun its work.
-func (t *target) connectWhileWatching(ctx context.Context, first bool, connect func(context.Context) error) error {
+func (t *relayTarget) connectWhileWatchingOrder(ctx context.Context, first bool, connect func(context.Context) error) error {
 	connectCtx, cancel := context.WithCancelCause(ctx)
 	var watch sync.WaitGroup
-	watch.Go(func() { cancel(t.watchOrder(connectCtx, first)) })
+	watch.Go(func() { cancel(t.awaitReasonToGiveUp(connectCtx, first)) })
 	err := connect(connectCtx)
 	cause := context.Cause(connectCtx)
 	cancel(nil)
@@ -140,17 +140,17 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 		return cause
 	}
 	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
-		return cmp.Or(t.readOrderOnce(ctx, first, err), err)
+		return cmp.Or(t.checkRelayEnded(ctx, first, err), err)
 	}
 
 	return err
 }
 
-// readOrderOnce returns an error if the plane says that the relay is over. Its depot may have been replaced since. It also
+// checkRelayEnded returns an error if the plane says that the relay is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
-func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
+func (t *relayTarget) checkRelayEnded(ctx context.Context, first bool, fromDepot error) error {
 	if time.Now().After(t.relay.Until) {
-		return t.endedError(errIdleOrExpired)
+		return t.relayEndedError(errIdleOrExpired)
 	}
 
 	p, client, err := t.call.Factory.ConnectWithoutPrompt()
@@ -165,21 +165,21 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 
 	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
-		return t.endedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
+		return t.relayEndedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
 	}
 
 	return t.reasonToGiveUp(o, err, first)
 }
 
-// watchOrder returns why the machine will not come, or nil when the context ends.
-func (t *target) watchOrder(ctx context.Context, first bool) error {
+// awaitReasonToGiveUp returns why the machine will not come, or nil when the context ends.
+func (t *relayTarget) awaitReasonToGiveUp(ctx context.Context, first bool) error {
 	if !backoff.Sleep(ctx, askPlaneAfter) {
 		return nil
 	}
 
 	began := time.Now()
 	if began.After(t.relay.Until) {
-		return t.endedError(errIdleOrExpired)
+		return t.relayEndedError(errIdleOrExpired)
 	}
 
 	deadline := began.Add(arrivalTimeout)
@@ -189,7 +189,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	answered, explained := false, false
 	for timeout := withdrawTimeout; time.Now().Before(deadline); timeout = timeoutWithoutPlane {
 		var o wire.OrderRecord
-		o, planeErr = t.fetchOrder(ctx, timeout)
+		o, planeErr = t.fetchRelayOrder(ctx, timeout)
 		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
 			deadline = time.Now().Add(arrivalTimeout)
 		}
@@ -206,10 +206,10 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		switch waited := askPlaneAfter + time.Since(began); {
 		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
 		case (first || t.opener.attendingUser.Load() != nil) && t.opener.shouldOfferLogin(ctx, t.call, planeErr), !answered && waited >= timeoutWithoutPlane:
-			return errWithoutPlane(t.machine, planeErr)
+			return errCannotRequestRelay(t.machine, planeErr)
 		case !explained:
 			explained = true
-			t.opener.notef(t.call.Call, "%s", errWithoutPlane(t.machine, planeErr))
+			t.opener.showWaitStatus(t.call.Call, "%s", errCannotRequestRelay(t.machine, planeErr))
 		}
 
 		if delays.Wait(ctx) != nil {
@@ -218,15 +218,15 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	}
 
 	if planeErr != nil {
-		return errWithoutPlane(t.machine, planeErr)
+		return errCannotRequestRelay(t.machine, planeErr)
 	}
 
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.DisplayName()).
 		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.DisplayName()))
 }
 
-// fetchOrder reads the relay's order. It connects each time, because the person may have logged in meanwhile.
-func (t *target) fetchOrder(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
+// fetchRelayOrder reads the relay's order. It connects each time, because the person may have logged in meanwhile.
+func (t *relayTarget) fetchRelayOrder(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
 	p, client, err := t.call.Factory.ConnectWithoutPrompt()
 	if err != nil {
 		return wire.OrderRecord{}, err
@@ -240,13 +240,13 @@ func (t *target) fetchOrder(ctx context.Context, timeout time.Duration) (wire.Or
 	return o, err
 }
 
-func errWithoutPlane(machine lookup.Machine, cause error) error {
+func errCannotRequestRelay(machine lookup.Machine, cause error) error {
 	f := fault.Of(cause)
 	return fault.New(f.ExitStatus, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.DisplayName()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
-func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error {
+func (t *relayTarget) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error {
 	away := slices.IndexFunc(o.WaitsFor, func(reason string) bool {
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 	})
@@ -254,12 +254,12 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	switch {
 	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.attendingUser.Load() != nil):
 		t.plane.Relays().Remove(t.relay)
-		return t.endedError(expiredError{errors.New("the plane has no record of the connection request")})
+		return t.relayEndedError(relayExpiredError{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
 		t.plane.Relays().Remove(t.relay)
-		return t.explainEnd(o)
+		return t.endedOrderError(o)
 	case away >= 0:
 		return errMachineAbsent(t.machine, o.WaitsFor[away])
 	}
@@ -276,10 +276,10 @@ func errMachineAbsent(m lookup.Machine, state string) error {
 		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.DisplayName()))
 }
 
-// expiredError is an end of a relay that nobody has decided, so another relay can follow.
-type expiredError struct{ error }
+// relayExpiredError is an end of a relay that nobody has decided, so another relay can follow.
+type relayExpiredError struct{ error }
 
-var errIdleOrExpired error = expiredError{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
+var errIdleOrExpired error = relayExpiredError{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
 
 // exitDescriptions explains the exit codes of a relay.
 var exitDescriptions = map[int]string{
@@ -290,37 +290,37 @@ var exitDescriptions = map[int]string{
 	wire.ExitRelayStopped:   "a user stopped the agent or turned off relayed connections",
 }
 
-// explainEnd returns the error for a relay whose order has ended.
-func (t *target) explainEnd(o wire.OrderRecord) error {
+// endedOrderError returns the error for a relay whose order has ended.
+func (t *relayTarget) endedOrderError(o wire.OrderRecord) error {
 	switch {
 	case o.Succeeded():
-		return t.endedError(errIdleOrExpired)
+		return t.relayEndedError(errIdleOrExpired)
 	case o.Code == wire.OrderRelaysOff:
-		return t.endedError(errors.New("the machine's owner turned off relayed connections"))
+		return t.relayEndedError(errors.New("the machine's owner turned off relayed connections"))
 	case o.Code == wire.OrderNotAllowed:
-		return t.endedError(errors.New("only a signer with full access can request a relayed connection"))
+		return t.relayEndedError(errors.New("only a signer with full access can request a relayed connection"))
 	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
-		return t.endedError(errors.New("a user cancelled it"))
+		return t.relayEndedError(errors.New("a user cancelled it"))
 	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
-		return t.endedError(expiredError{errors.New("the machine shut down or crashed")})
+		return t.relayEndedError(relayExpiredError{errors.New("the machine shut down or crashed")})
 	case o.State == wire.OrderExpired:
-		return t.endedError(expiredError{errors.New("the machine did not fetch the connection request in time")})
+		return t.relayEndedError(relayExpiredError{errors.New("the machine did not fetch the connection request in time")})
 	case o.Exit != nil && *o.Exit == wire.ExitRelayNoDepot:
-		return t.endedError(expiredError{errors.New(exitDescriptions[*o.Exit])})
+		return t.relayEndedError(relayExpiredError{errors.New(exitDescriptions[*o.Exit])})
 	case o.Exit != nil && exitDescriptions[*o.Exit] != "":
-		return t.endedError(errors.New(exitDescriptions[*o.Exit]))
+		return t.relayEndedError(errors.New(exitDescriptions[*o.Exit]))
 	}
 
 	if _, err := follow.ExitCode(o); err != nil {
 		f := fault.Of(err)
-		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
+		return t.relayEndedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 
-	return t.endedError(errors.New("it failed on the machine")).WithHint("%s",
+	return t.relayEndedError(errors.New("it failed on the machine")).WithHint("%s",
 		command.Quote("fleet", "run", t.machine.DisplayName(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
 }
 
-func (t *target) endedError(why error) *fault.Error {
+func (t *relayTarget) relayEndedError(why error) *fault.Error {
 	return fault.New(fault.Refused, wire.CodeRelayEnded, "no relayed connection to %s: %w", t.machine.DisplayName(), why)
 }
 

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-func kioskTarget() *target {
-	return &target{opener: &opener{}, machine: kiosk, relay: &localstate.Relay{Machine: kiosk.ID, Order: "o_1"}}
+func kioskTarget() *relayTarget {
+	return &relayTarget{opener: &opener{}, machine: kiosk, relay: &localstate.Relay{Machine: kiosk.ID, Order: "o_1"}}
 }
 
 func TestOnlyRelayThatRanOutIsReplaced(t *testing.T) { // R50
@@ -38,7 +38,7 @@ func TestOnlyRelayThatRanOutIsReplaced(t *testing.T) { // R50
 		{refused(wire.OrderNotAllowed), "only a signer with full access", false},
 		{refused(wire.OrderSignerUnknown), "signer_unknown", false},
 	} {
-		err := kioskTarget().explainEnd(tc.order)
+		err := kioskTarget().endedOrderError(tc.order)
 		if !isRelayEnded(err) || !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("got %q with code %s, want an ended relay and %q", err, codeOf(err), tc.says)
 		}
@@ -80,10 +80,10 @@ func TestRenewalStopsOnlyIfRetryingIsPointless(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"new relay ran out too", old.endedError(errIdleOrExpired), wire.CodeNotAtDepot},
+		{"new relay ran out too", old.relayEndedError(errIdleOrExpired), wire.CodeNotAtDepot},
 		{"plane is down", errPlaneDown, "plane_unreachable"},
 		{"machine is absent", errMachineAbsent(kiosk, wire.Absent), wire.Absent},
-		{"cancelled", old.endedError(errors.New("a user cancelled it")), wire.CodeRelayEnded},
+		{"cancelled", old.relayEndedError(errors.New("a user cancelled it")), wire.CodeRelayEnded},
 		{"login declined", errLoggedOut, wire.CodeRelayEnded},
 		{"forbidden", errForbidden, wire.CodeRelayEnded},
 	} {

@@ -21,11 +21,11 @@ func ShowPlan(c *command.Call, plan *release.Plan) {
 	if !c.WantsJSON() {
 		showChanges(c, &plan.Preview)
 	}
-	noteAll(c, "fleet:", plan.Warnings)
-	noteAll(c, "fleet: warning:", plan.ConfirmWarnings)
+	printWithPrefix(c, "fleet:", plan.Warnings)
+	printWithPrefix(c, "fleet: warning:", plan.ConfirmWarnings)
 }
 
-func noteAll(c *command.Call, prefix string, lines []string) {
+func printWithPrefix(c *command.Call, prefix string, lines []string) {
 	for _, line := range lines {
 		c.Notef("%s %s", prefix, line)
 	}
@@ -33,9 +33,9 @@ func noteAll(c *command.Call, prefix string, lines []string) {
 
 const confirmQuestion = "Continue (yes/no)? "
 
-// Confirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
-func Confirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
-	noteAll(c, "fleet: warning:", doubts)
+// WarnAndConfirm prints doubts as warnings. At a terminal it then asks, unless "yes" is set.
+func WarnAndConfirm(ctx context.Context, c *command.Call, doubts []string, yes bool) error {
+	printWithPrefix(c, "fleet: warning:", doubts)
 	return c.ConfirmIfInteractive(ctx, yes, confirmQuestion)
 }
 
@@ -44,14 +44,14 @@ func YesFlag(yes *bool) command.Flag {
 	return command.Bool(yes, "yes", "do not prompt for confirmation")
 }
 
-// ShowSync is ShowPlan for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
-func ShowSync(c *command.Call, plan *planner.Preview, dryRun bool) {
+// ShowSyncPlan is ShowPlan for one release of a sync. It prints nothing if nothing changes, so that cron sends no mail.
+func ShowSyncPlan(c *command.Call, plan *planner.Preview, dryRun bool) {
 	changes := plan.HasAction(planner.ActionInstall, planner.ActionRenewCheck, planner.ActionLeave, planner.ActionCancelOrder)
 	if !c.WantsJSON() && (changes || (dryRun && plan.HasAction(planner.ActionSkip))) {
 		c.Notef("plan for %s:", plan.Version.Name)
 		showChanges(c, plan)
 	}
-	noteAll(c, "fleet:", plan.Warnings)
+	printWithPrefix(c, "fleet:", plan.Warnings)
 	for _, step := range plan.Hints {
 		c.Notef("fleet: %s: %s", step.Text, step.Command)
 	}
@@ -97,8 +97,8 @@ func DryRunError(plan *release.Plan) error {
 		WithSteps(fault.Of(failed[0].Err).Steps()...)
 }
 
-// Apply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
-func Apply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
+// ConfirmAndApply carries out a plan that ShowPlan has printed. At a terminal, it first asks about a doubtful plan, unless "yes" is set.
+func ConfirmAndApply(ctx context.Context, c *command.Call, plan *release.Plan, yes bool) (release.SentBatch, error) {
 	if len(plan.ConfirmWarnings) > 0 {
 		if err := c.ConfirmIfInteractive(ctx, yes, confirmQuestion); err != nil {
 			return release.SentBatch{}, err

@@ -18,15 +18,15 @@ const (
 	writeTimeout = 30 * time.Second
 )
 
-// RecordVerdicts calls release.Snapshot.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
+// RecordVersionVerdicts calls release.Snapshot.RecordVersionVerdicts if the team has releases. A failure is only a warning, because it must not
 // prevent the removal of a stolen machine or key.
-func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
+func RecordVersionVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
 	p, err := c.Factory.Plane()
 	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {
 		return
 	}
 
-	err = WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+	err = WithRetryingClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		reading, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		snapshot, err := release.OpenIfAny(reading, client.Batches)

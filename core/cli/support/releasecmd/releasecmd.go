@@ -22,14 +22,14 @@ import (
 
 // FollowOptions says how a command reports on a batch.
 type FollowOptions struct {
-	Quiet       bool // see fanout.Reporter.SetQuiet
-	Many, Group bool // see follow.NewReport
-	Detach      bool
+	Quiet                     bool // see fanout.Reporter.SetQuiet
+	PrefixOutput, GroupOutput bool // see follow.NewReport
+	Detach                    bool
 }
 
-// Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
+// FollowAndConclude reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
 // says what the team should do next.
-func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.SentBatch, how FollowOptions) error {
+func FollowAndConclude(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.SentBatch, how FollowOptions) error {
 	c := client.Call
 	defer concludeRelease(ctx, c.Call, snapshot, sent)
 
@@ -41,19 +41,19 @@ func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snap
 		how.Detach = true
 	}
 
-	report := follow.NewReport(c, follow.MachinesOf(sent.Targets), how.Many || len(sent.Targets) > 1, how.Group)
+	report := follow.NewReport(c, follow.MachinesOf(sent.Targets), how.PrefixOutput || len(sent.Targets) > 1, how.GroupOutput)
 	if how.Quiet && !how.Detach {
 		report.SetQuiet()
 	} else {
-		noteExpiry(c.Call, sent)
+		printOrderExpiry(c.Call, sent)
 	}
 
 	return client.Follow(ctx, report, sent.Batch, sent.Targets, how.Detach)
 }
 
-// noteExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
+// printOrderExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
 // -v.
-func noteExpiry(c *command.Call, sent release.SentBatch) {
+func printOrderExpiry(c *command.Call, sent release.SentBatch) {
 	i := slices.IndexFunc(sent.Targets, func(m batch.Target) bool { return m.Err == nil })
 	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
 	if i >= 0 && !c.WantsJSON() && !isDetail {
@@ -66,7 +66,7 @@ func concludeRelease(ctx context.Context, c *command.Call, snapshot *release.Sna
 		return
 	}
 	end, err := snapshot.Conclude(ctx, sent)
-	NoteSteps(c, end.SyncResults, NoteOptions{})
+	PrintSyncResults(c, end.SyncResults, SyncPrintOptions{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}
@@ -88,10 +88,10 @@ func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]pla
 	return release.ListIfAny(ctx, client.Batches)
 }
 
-// AcceptLoss lets the releases continue from what a restored depot has. A failure is only a warning: the restore must
+// AcceptLostVersions lets the releases continue from what a restored depot has. A failure is only a warning: the restore must
 // finish anyway, and a release with a gap safely stays stopped.
-func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
-	err := WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
+func AcceptLostVersions(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
+	err := WithRetryingClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		snapshot, err := release.OpenIfAny(ctx, client.Batches)
 		if snapshot == nil {
 			return err

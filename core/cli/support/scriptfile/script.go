@@ -26,7 +26,7 @@ func Read(c *command.Call, name string) ([]byte, error) {
 		source = f
 	}
 
-	saved, err := ReadPart(source, "the script")
+	saved, err := ReadWithinOrderLimit(source, "the script")
 	if err != nil {
 		return nil, err
 	}
@@ -57,8 +57,8 @@ func DisplayName(file string) wire.Exact {
 	return wire.Exact(filepath.Base(file))
 }
 
-// ReadPart reads a script or standard input. "what" names it in errors.
-func ReadPart(r io.Reader, what string) ([]byte, error) {
+// ReadWithinOrderLimit reads a script or standard input. "what" names it in errors.
+func ReadWithinOrderLimit(r io.Reader, what string) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, wire.MaxOrderInput+1))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", what, err)

@@ -28,9 +28,9 @@ func errNoTeam(p *localstate.Plane) error {
 		)
 }
 
-// CheckMaySeal returns an error if the depot or a machine has a member list that this workstation is missing. That list
+// CheckMemberListCurrent returns an error if the depot or a machine has a member list that this workstation is missing. That list
 // may remove a member, so it is then unsafe to encrypt anything for the team.
-func CheckMaySeal(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) error {
+func CheckMemberListCurrent(ctx context.Context, c *factory.Call, p *localstate.Plane, client *planeclient.Client) error {
 	settings := p.Team().Settings
 	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
 		return p.MemberLists().CheckLatestOfTeam(ctx, client, nil)

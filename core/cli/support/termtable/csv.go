@@ -15,7 +15,7 @@ func WriteCSV(w io.Writer, rows [][]string) error {
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i, cell := range row {
-			cells[i] = withoutFormula(printable.Line(cell))
+			cells[i] = escapeFormula(printable.Line(cell))
 		}
 		if err := out.Write(cells); err != nil {
 			return err
@@ -26,9 +26,9 @@ func WriteCSV(w io.Writer, rows [][]string) error {
 	return out.Error()
 }
 
-// withoutFormula puts an apostrophe before text that starts like a formula. In some languages a spreadsheet splits rows at
+// escapeFormula puts an apostrophe before text that starts like a formula. In some languages a spreadsheet splits rows at
 // semicolons, so the text after a semicolon counts too.
-func withoutFormula(cell string) string {
+func escapeFormula(cell string) string {
 	parts := strings.Split(cell, ";")
 	for i, part := range parts {
 		if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@") == 0 {

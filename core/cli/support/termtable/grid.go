@@ -58,7 +58,7 @@ const (
 	Bad
 )
 
-var colors = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
+var shadeEscapeCodes = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
 
 // Cell is one field of a grid.
 type Cell struct {
@@ -66,11 +66,11 @@ type Cell struct {
 	Shade Shade
 }
 
-func (s Screen) paint(text string, sh Shade) string {
+func (s Screen) colorize(text string, sh Shade) string {
 	if !s.Color || sh == Plain {
 		return text
 	}
-	return colors[sh] + text + "\x1b[0m"
+	return shadeEscapeCodes[sh] + text + "\x1b[0m"
 }
 
 // Grid is a table. TruncatableColumns lists the columns that may be truncated. If the table is wider than the screen, the
@@ -159,14 +159,14 @@ func (t *Grid) columnWidths(limit int) []int {
 // layoutWidth returns the width to lay the table out for. If the rows would wrap even when fully truncated, it allows two
 // lines per row, since truncating names would gain nothing.
 func (t *Grid) layoutWidth(s Screen) int {
-	if t.width(0) > s.Width {
+	if t.truncatedWidth(0) > s.Width {
 		return 2 * s.Width
 	}
 	return s.Width
 }
 
-// width returns the width of the table after it is truncated towards the limit.
-func (t *Grid) width(limit int) int {
+// truncatedWidth returns the width of the table after it is truncated towards the limit.
+func (t *Grid) truncatedWidth(limit int) int {
 	total := columnGap * (len(t.Header) - 1)
 	for _, width := range t.columnWidths(limit) {
 		total += width
@@ -174,8 +174,8 @@ func (t *Grid) width(limit int) int {
 	return total
 }
 
-// columnRange returns a table with the first column and the columns from "from" up to "to".
-func (t *Grid) columnRange(from, to int) *Grid {
+// withColumnRange returns a table with the first column and the columns from "from" up to "to".
+func (t *Grid) withColumnRange(from, to int) *Grid {
 	part := &Grid{Header: slices.Concat(t.Header[:1], t.Header[from:to]), TruncatableColumns: []int{0, to - from}}
 	for _, row := range t.Rows {
 		part.Rows = append(part.Rows, slices.Concat(row[:1], row[from:to]))
@@ -183,14 +183,14 @@ func (t *Grid) columnRange(from, to int) *Grid {
 	return part
 }
 
-// writeParts prints as many tables as the screen's width needs. It reports false if one table is enough.
-func (t *Grid) writeParts(s Screen) (split bool, err error) {
+// writeSplitIfWide prints as many tables as the screen's width needs. It reports false if one table is enough.
+func (t *Grid) writeSplitIfWide(s Screen) (split bool, err error) {
 	widths := t.columnWidths(unlimitedWidth)
 	from, used := 1, widths[0]
 	for i := 1; i < len(widths) && err == nil; i++ {
 		if used+columnGap+widths[i] > s.Width && i > from {
 			split = true
-			err = t.columnRange(from, i).Write(s)
+			err = t.withColumnRange(from, i).Write(s)
 			io.WriteString(s.W, "\n")
 			from, used = i, widths[0]
 		}
@@ -200,12 +200,12 @@ func (t *Grid) writeParts(s Screen) (split bool, err error) {
 		return split, err
 	}
 
-	return true, t.columnRange(from, len(widths)).Write(s)
+	return true, t.withColumnRange(from, len(widths)).Write(s)
 }
 
 // OmitsColumns reports whether Write leaves out a column.
 func (t *Grid) OmitsColumns(s Screen) bool {
-	return len(t.OptionalColumns) > 0 && !s.Verbose && t.width(unlimitedWidth) > s.Width
+	return len(t.OptionalColumns) > 0 && !s.Verbose && t.truncatedWidth(unlimitedWidth) > s.Width
 }
 
 // withoutColumn returns the table without one column.
@@ -236,7 +236,7 @@ func (t *Grid) Write(s Screen) error {
 	}
 
 	if t.SplitsWhenWide && s.Width != unlimitedWidth {
-		if split, err := t.writeParts(s); split || err != nil {
+		if split, err := t.writeSplitIfWide(s); split || err != nil {
 			return err
 		}
 	}
@@ -253,7 +253,7 @@ func (t *Grid) Write(s Screen) error {
 					want = max(want, at+columnGap)
 				}
 				b.WriteString(strings.Repeat(" ", want-at))
-				b.WriteString(s.paint(text, c.Shade))
+				b.WriteString(s.colorize(text, c.Shade))
 				at = want + utf8.RuneCountInString(text)
 			}
 			want += min(widths[i], command.MaxColumnWidth) + columnGap
@@ -274,8 +274,8 @@ func (t *Grid) Write(s Screen) error {
 	return err
 }
 
-// ShadeOf returns the color for a state.
-func ShadeOf(state string) Shade {
+// ShadeOfState returns the color for a state.
+func ShadeOfState(state string) Shade {
 	switch state {
 	case wire.Present, wire.LifecycleRunning, wire.Ready:
 		return Good

@@ -9,11 +9,11 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// A long table is aligned and printed in batches. A batch ends after maxBatchRows rows, or when its rows need
-// TableMemory bytes.
+// A long table is aligned and printed in batches. A batch ends after maxBufferedRows rows, or when its rows need
+// MaxBufferedBytes bytes.
 const (
-	maxBatchRows = 5000
-	TableMemory  = 64 << 20
+	maxBufferedRows  = 5000
+	MaxBufferedBytes = 64 << 20
 )
 
 // LongList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
@@ -24,19 +24,19 @@ type LongList[T any] struct {
 	// are inserted. Set Envelope before calling Add or Finish.
 	Envelope any
 
-	call           *command.Call
-	json           bool
-	count          int
-	pendingJSON    bytes.Buffer  // JSON that was not printed yet
-	enc            *json.Encoder // writes to pendingJSON
-	makeGrid       func([]T) *Grid
-	unprinted      []T   // rows of the table that were not printed yet
-	unprintedBytes int   // approximate size of these rows, in bytes
-	lastGrid       *Grid // the last batch of rows printed; supplies the column widths
-	isSplit        bool  // the table is printed in several batches
+	call            *command.Call
+	json            bool
+	rowCount        int
+	pendingJSON     bytes.Buffer  // JSON that was not printed yet
+	enc             *json.Encoder // writes to pendingJSON
+	makeGrid        func([]T) *Grid
+	unprinted       []T   // rows of the table that were not printed yet
+	unprintedBytes  int   // approximate size of these rows, in bytes
+	lastGrid        *Grid // the last batch of rows printed; supplies the column widths
+	printsInBatches bool  // the table is printed in several batches
 }
 
-// NewLongList returns a list that prints in the format that the call asks for. makeGrid() lays out one batch of rows.
+// NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
 func NewLongList[T any](c *command.Call, table func([]T) *Grid) *LongList[T] {
 	l := &LongList[T]{call: c, makeGrid: table, json: c.JSON}
 	l.enc = json.NewEncoder(&l.pendingJSON)
@@ -49,18 +49,18 @@ func NewLongList[T any](c *command.Call, table func([]T) *Grid) *LongList[T] {
 
 // Add prints a row, possibly later. "memory" is the row's approximate size in bytes.
 func (l *LongList[T]) Add(row *T, memory int) (err error) {
-	l.count++
+	l.rowCount++
 	switch {
 	case l.call.JSONLines:
-		err = l.encode(row)
+		err = l.appendScopedJSON(row)
 	case l.json:
-		err = l.addElement(row)
+		err = l.appendArrayElement(row)
 	default:
 		l.unprinted = append(l.unprinted, *row)
 		l.unprintedBytes += memory
 	}
-	if err == nil && (len(l.unprinted) == maxBatchRows || l.unprintedBytes >= TableMemory || l.pendingJSON.Len() >= 60<<10) {
-		l.isSplit = true
+	if err == nil && (len(l.unprinted) == maxBufferedRows || l.unprintedBytes >= MaxBufferedBytes || l.pendingJSON.Len() >= 60<<10) {
+		l.printsInBatches = true
 		err = l.flush()
 	}
 
@@ -73,10 +73,10 @@ type machineRow struct {
 	wire.MachineRef
 }
 
-// encode appends a row and a line break to the text.
-func (l *LongList[T]) encode(row any) error {
+// appendScopedJSON appends a row and a line break to pendingJSON.
+func (l *LongList[T]) appendScopedJSON(row any) error {
 	start := l.pendingJSON.Len()
-	if err := l.encodeUnscoped(row); err != nil {
+	if err := l.appendUnscopedJSON(row); err != nil {
 		return err
 	}
 
@@ -88,7 +88,7 @@ func (l *LongList[T]) encode(row any) error {
 	return nil
 }
 
-func (l *LongList[T]) encodeUnscoped(row any) error {
+func (l *LongList[T]) appendUnscopedJSON(row any) error {
 	m, isMachine := row.(*wire.Machine)
 	if !isMachine {
 		return l.enc.Encode(row)
@@ -101,8 +101,8 @@ func (l *LongList[T]) encodeUnscoped(row any) error {
 	return l.pendingJSON.WriteByte('\n')
 }
 
-func (l *LongList[T]) addElement(row *T) error {
-	if l.count > 1 {
+func (l *LongList[T]) appendArrayElement(row *T) error {
+	if l.rowCount > 1 {
 		l.pendingJSON.WriteByte(',')
 	} else {
 		if err := command.WriteJSON(&l.pendingJSON, l.Envelope, true); err != nil {
@@ -112,7 +112,7 @@ func (l *LongList[T]) addElement(row *T) error {
 	}
 
 	l.pendingJSON.WriteString("\n    ")
-	err := l.encode(row)
+	err := l.appendScopedJSON(row)
 	l.pendingJSON.Truncate(l.pendingJSON.Len() - len("\n"))
 	return err
 }
@@ -124,7 +124,7 @@ func (l *LongList[T]) flush() error {
 	}
 
 	g := l.makeGrid(l.unprinted)
-	if l.isSplit { // all batches need the same columns
+	if l.printsInBatches { // all batches need the same columns
 		g.OptionalColumns = nil
 	}
 
@@ -145,11 +145,11 @@ func (l *LongList[T]) Finish(err error, empty string) error {
 			l.flush() // JSON Lines are useful even if the list is incomplete
 		}
 		return err
-	case l.json && l.count == 0:
+	case l.json && l.rowCount == 0:
 		return l.call.PrintJSON(l.Envelope)
 	case l.json:
 		l.pendingJSON.WriteString("\n  ]\n}\n")
-	case !l.call.JSONLines && l.count == 0:
+	case !l.call.JSONLines && l.rowCount == 0:
 		l.call.Notef("%s", empty)
 	}
 

@@ -30,7 +30,7 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 			return g
 		})
 
-		if err := l.Add(&rows[0], termtable.TableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
+		if err := l.Add(&rows[0], termtable.MaxBufferedBytes); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
 			t.Errorf("the huge row is not printed at once: %v", err)
 		}
 

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// Watch calls fetch() every WatchInterval and draws the result, until the context ends. If the plane stops answering,
+// PollAndDraw calls fetch() every WatchInterval and draws the result, until the context ends. If the plane stops answering,
 // Watch reports this once and tries again.
-func Watch[T any](ctx context.Context, c *command.Call, fetch func(context.Context) (T, error), draw func(T) error) error {
+func PollAndDraw[T any](ctx context.Context, c *command.Call, fetch func(context.Context) (T, error), draw func(T) error) error {
 	list, err := fetch(ctx)
 	if err != nil {
 		return err

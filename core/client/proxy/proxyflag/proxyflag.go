@@ -16,8 +16,8 @@ import (
 
 // Options holds the values of the proxy flags.
 type Options struct {
-	url, file, noProxy          string
-	urlSet, fileSet, noProxySet bool
+	url, urlFile, noProxy          string
+	urlSet, urlFileSet, noProxySet bool
 }
 
 // Flags returns the proxy flags. Read interprets them.
@@ -25,14 +25,14 @@ func (o *Options) Flags() command.Flags {
 	return command.Flags{
 		command.String(&o.url, "proxy", "",
 			"`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").TrackSet(&o.urlSet),
-		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").TrackSet(&o.fileSet),
+		command.String(&o.urlFile, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").TrackSet(&o.urlFileSet),
 		command.String(&o.noProxy, "no-proxy", "",
 			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").TrackSet(&o.noProxySet),
 	}.InHelpSection("the proxy")
 }
 
-// ReadsInput reports whether Read takes the URL from standard input.
-func (o *Options) ReadsInput() bool { return o.file == "-" }
+// ReadsStdin reports whether ParseChoice takes the URL from standard input.
+func (o *Options) ReadsStdin() bool { return o.urlFile == "-" }
 
 // ForceFlag returns the --force flag, which stores a proxy setting without testing it.
 func ForceFlag(into *bool) command.Flag {
@@ -44,14 +44,14 @@ func NextFlag(into *bool) command.Flag {
 	return command.Bool(into, "next", "store the setting untested, and switch to it when the current one stops working")
 }
 
-// Read parses the proxy flags. If "required" is true, it is an error to omit them.
-func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
+// ParseChoice parses the proxy flags. If "required" is true, it is an error to omit them.
+func (o *Options) ParseChoice(c *command.Call, required bool) (choice proxy.Choice, err error) {
 	text := o.url
 	switch {
-	case o.fileSet && o.urlSet:
+	case o.urlFileSet && o.urlSet:
 		return choice, fault.Usagef("use either --proxy or --proxy-file")
-	case o.fileSet:
-		if text, err = readFile(c, o.file); err != nil {
+	case o.urlFileSet:
+		if text, err = readFileOrStdin(c, o.urlFile); err != nil {
 			return choice, fmt.Errorf("cannot read the proxy's URL: %w", err)
 		}
 	case strings.Contains(text, "@"):
@@ -64,23 +64,23 @@ func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err
 		return choice, nil
 	}
 
-	choice.Value = secret.FromString(strings.TrimSpace(text))
+	choice.URLOrKeyword = secret.FromString(strings.TrimSpace(text))
 	if o.noProxySet {
 		choice.NoProxy = new(o.noProxy)
 	}
 
-	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.FromLogin are accepted too, because they parse as host names
+	if _, err := proxy.ParseURL(choice.URLOrKeyword); err != nil { // proxy.Off and proxy.FromLoginEnv are accepted too, because they parse as host names
 		return choice, fault.Usagef("%s", err)
 	}
 
 	return choice, nil
 }
 
-func readFile(c *command.Call, name string) (string, error) {
+func readFileOrStdin(c *command.Call, name string) (string, error) {
 	if name == "-" {
-		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.InterruptibleStdin()), proxy.MaxText+1))
+		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.InterruptibleStdin()), proxy.MaxSettingBytes+1))
 		return string(b), err
 	}
-	b, err := textfile.ReadDecoded(c.ResolvePath(name), proxy.MaxText)
+	b, err := textfile.ReadDecoded(c.ResolvePath(name), proxy.MaxSettingBytes)
 	return string(b), err
 }

@@ -10,19 +10,19 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// Abandon ends a command that was interrupted before it could follow its orders. It prints the batch's JSON, and
+// ReportAbandoned ends a command that was interrupted before it could follow its orders. It prints the batch's JSON, and
 // returns cause.
-func (w *Watch) Abandon(targets []batch.Target, cause error) error {
+func (w *Watch) ReportAbandoned(targets []batch.Target, cause error) error {
 	s := w.newRun(targets)
 	for _, m := range s.targets {
 		if m.hasUnfetchedOutput() { // the batch was submitted before
-			m.missingOutput = abandonedOutput(m.Order)
+			m.missingOutput = interruptedOutputReason(m.Order)
 		}
 	}
-	return s.abandon(cause)
+	return s.reportAbandoned(cause)
 }
 
-func abandonedOutput(o wire.OrderRecord) *wire.MissingOutput {
+func interruptedOutputReason(o wire.OrderRecord) *wire.MissingOutput {
 	return &wire.MissingOutput{
 		Code:    fault.CodeCanceled,
 		Message: "fleet stopped before it had all of the output",
@@ -30,16 +30,16 @@ func abandonedOutput(o wire.OrderRecord) *wire.MissingOutput {
 	}
 }
 
-// abandon prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
+// reportAbandoned prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
 // script needs the batch ID and the results so far (R59). No task may be running.
-func (s *watchRun) abandon(cause error) error {
+func (s *watchRun) reportAbandoned(cause error) error {
 	if !s.json || s.Report.StdoutErr() != nil {
 		return cause
 	}
 
 	for len(s.taskResults) > 0 {
 		if t := <-s.taskResults; t.err == nil && !t.isPickUp {
-			s.finishTask(t)
+			s.applyTaskResult(t)
 		}
 	}
 
@@ -50,14 +50,14 @@ func (s *watchRun) abandon(cause error) error {
 		}
 
 		isUnsent := !m.MayBeSubmitted() && errors.Is(m.Err, context.Canceled) // the report calls it not begun
-		if m.reported || isUnsent {
+		if m.resultReported || isUnsent {
 			continue
 		}
 
 		if s.wantsOutput(m) {
-			m.missingOutput = abandonedOutput(m.Order)
+			m.missingOutput = interruptedOutputReason(m.Order)
 		}
-		s.report(m)
+		s.reportResult(m)
 	}
 
 	s.Report.PrintPartialJSON(name)

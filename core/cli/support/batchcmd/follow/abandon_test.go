@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// endless is a Source that prints a line, and then waits for more.
+// endless is an OutputSource that prints a line, and then waits for more.
 type endless struct{}
 
 func (endless) Reaches(lookup.Machine) bool { return true }
@@ -56,7 +56,7 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 		defer cancel()
 		doc := abandoned(t, targets, func(w *Watch) error {
 			w.Plane = f
-			w.Source = endless{}
+			w.OutputSource = endless{}
 			return w.Run(ctx, targets)
 		})
 
@@ -74,7 +74,7 @@ func TestInterruptedResubmissionMarksMissingOutput(t *testing.T) { // R59
 		{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}},
 	}
 
-	doc := abandoned(t, targets, func(w *Watch) error { return w.Abandon(targets, context.Canceled) })
+	doc := abandoned(t, targets, func(w *Watch) error { return w.ReportAbandoned(targets, context.Canceled) })
 	if doc.Results[0].OutputMissing == nil || doc.Results[1].OutputMissing != nil {
 		t.Errorf("got %+v, want output_missing only for the finished order", doc)
 	}
@@ -94,7 +94,7 @@ func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
 		{"a part was sent", []batch.Target{unsent, queued}, "b", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			doc := abandoned(t, c.targets, func(w *Watch) error { return w.Abandon(c.targets, context.Canceled) })
+			doc := abandoned(t, c.targets, func(w *Watch) error { return w.ReportAbandoned(c.targets, context.Canceled) })
 			if doc.Batch != c.batch || doc.Waiting != c.waiting || doc.Results[0].Status != wire.StatusNotBegun {
 				t.Errorf("got %+v, want batch %q, %d waiting, and m0 not begun", doc, c.batch, c.waiting)
 			}
@@ -110,7 +110,7 @@ func TestJSONWatchReportsOutageOfPlane(t *testing.T) {
 		c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes)}
 		c.JSON = true
 
-		if err := New(c, f, f.orders).poll(t.Context()); err != nil || !strings.Contains(notes.String(), "trying again") {
+		if err := New(c, f, f.orders).pollOnce(t.Context()); err != nil || !strings.Contains(notes.String(), "trying again") {
 			t.Errorf("got %q, error %v; want a note", &notes, err)
 		}
 	})

@@ -9,12 +9,12 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// noteBatchAhead names the paced batch that an order waits behind, because the machine itself looks idle. It asks the plane
+// explainPacedBatchAhead names the paced batch that an order waits behind, because the machine itself looks idle. It asks the plane
 // once per watch.
-func (s *watchRun) noteBatchAhead(ctx context.Context, m *watchedOrder) {
+func (s *watchRun) explainPacedBatchAhead(ctx context.Context, m *watchedOrder) {
 	own := m.Order
 	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsPaused)
-	if s.json || s.Report.IsQuiet() || !isBehind || !s.isFirstNote("batch ahead") {
+	if s.json || s.Report.IsQuiet() || !isBehind || !s.firstTimeFor("batch ahead") {
 		return
 	}
 
@@ -23,7 +23,7 @@ func (s *watchRun) noteBatchAhead(ctx context.Context, m *watchedOrder) {
 
 	ahead := ""
 	err := s.Plane.EachOrder(ctx, wire.OrderFilter{Machine: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
-		if isPacedAhead(o, own) {
+		if isEarlierPacedOrder(o, own) {
 			ahead = o.Submitter + ":" + o.Batch
 		}
 		return nil
@@ -40,8 +40,8 @@ func (s *watchRun) noteBatchAhead(ctx context.Context, m *watchedOrder) {
 	}
 }
 
-// isPacedAhead reports whether o is an earlier order that is waiting for other machines in its batch.
-func isPacedAhead(o, own wire.OrderRecord) bool {
+// isEarlierPacedOrder reports whether o is an earlier order that is waiting for other machines in its batch.
+func isEarlierPacedOrder(o, own wire.OrderRecord) bool {
 	isEarlier := o.ID != own.ID && !o.SubmittedAt.After(own.SubmittedAt.Time)
 	isDue := !waitsForAny(o, wire.OrderNotBefore, wire.OrderOutsideWindow)
 	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsSlot, wire.OrderWaitsSilent)

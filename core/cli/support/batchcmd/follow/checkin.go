@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Machines is the part of the plane's client that knows when a machine last checked in.
-type Machines interface {
+// CheckInLookup is the part of the plane's client that knows when a machine last checked in.
+type CheckInLookup interface {
 	MachineAndPollInterval(ctx context.Context, id string) (wire.Machine, time.Duration, error)
 }
 
@@ -27,9 +27,9 @@ func DescribeNextCheckIn(row wire.Machine, pollInterval time.Duration) string {
 	return fmt.Sprintf("next check-in in %.0f s", seconds)
 }
 
-// noteCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
-func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
-	isShown := s.Machines != nil && !s.json && !s.Report.IsQuiet()
+// announceNextCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
+func (s *watchRun) announceNextCheckIn(ctx context.Context, m *watchedOrder) {
+	isShown := s.CheckIns != nil && !s.json && !s.Report.IsQuiet()
 	if !isShown || s.printedNotes["check-in"] || !s.awaitsCheckIn(m) {
 		return
 	}
@@ -42,7 +42,7 @@ func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
 	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
 	defer cancel()
 
-	row, pollInterval, err := s.Machines.MachineAndPollInterval(ctx, m.ID)
+	row, pollInterval, err := s.CheckIns.MachineAndPollInterval(ctx, m.ID)
 	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
 		return
 	}
@@ -58,7 +58,7 @@ func (s *watchRun) noteCheckIn(ctx context.Context, m *watchedOrder) {
 // awaitsCheckIn reports whether an order could start now, but fleet cannot wake its agent.
 func (s *watchRun) awaitsCheckIn(m *watchedOrder) bool {
 	o := m.Order
-	canWake := s.Waker != nil && !m.ignoresWake && s.Waker.Reaches(m.Machine)
+	canWake := s.Waker != nil && !m.pickUpFailed && s.Waker.Reaches(m.Machine)
 	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheckIn })
-	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !m.ended && !isHeld && !canWake
+	return o.State == wire.OrderWaiting && o.Download == nil && !m.agentReportedStart && !m.taskSawEnd && !isHeld && !canWake
 }

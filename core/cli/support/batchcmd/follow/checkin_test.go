@@ -46,7 +46,7 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 				c.Stderr = command.NewText(terminal{&screen})
 			}
 
-			w := Watch{Plane: f, Machines: checkedIn{}, BatchName: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
+			w := Watch{Plane: f, CheckIns: checkedIn{}, BatchName: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
 			if err := w.Run(t.Context(), targets); err != nil {
 				t.Error(err)
 			}

@@ -78,12 +78,12 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 	return record, nil
 }
 
-func (s *shelf) reader() *Depot {
+func (s *shelf) reader() *DepotReader {
 	address := func(string) (localstate.AudienceKey, error) {
 		return localstate.AudienceKey{Value: s.audience + "." + s.key.PublicKey()}, nil
 	}
-	d := &Depot{Storage: s, Key: s.key, Plane: s, AudienceKey: address}
-	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
+	d := &DepotReader{Storage: s, DecryptionKey: s.key, Plane: s, LookupAudienceKey: address}
+	d.LookupSigningKey = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
 	return d
 }
 
@@ -91,7 +91,7 @@ func (s *shelf) print(from int64) (printed string, err error) {
 	var out strings.Builder
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 	one := fanout.NewMachineCall(factory.CallOf(call), lookup.Machine{ID: "m"})
-	err = s.reader().print(s.t.Context(), one, "o", from)
+	err = s.reader().printOutputFrom(s.t.Context(), one, "o", from)
 	return out.String(), err
 }
 

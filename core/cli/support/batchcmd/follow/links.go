@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
-// Source gets the output of orders. Its methods are safe for concurrent use.
-type Source interface {
+// OutputSource gets the output of orders. Its methods are safe for concurrent use.
+type OutputSource interface {
 	// Reaches reports whether it is worth calling Print for the machine.
 	Reaches(m lookup.Machine) bool
 	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
@@ -39,56 +39,56 @@ const (
 	reconnectTimeout = 15 * time.Second
 )
 
-// Links fetches output over SSH from linked machines, and can tell their agents to pick up orders immediately. After a
+// SSHAccess fetches output over SSH from linked machines, and can tell their agents to pick up orders immediately. After a
 // connection fails, Reaches returns false for that machine. The caller must close it.
-type Links struct {
-	// IsOnlySource means that output cannot come from a depot. It must be set before the first use.
-	IsOnlySource bool
-	// NoUpload holds the IDs of the machines that do not upload their output to the depot. It must be set before the
+type SSHAccess struct {
+	// IsOnlyOutputSource means that output cannot come from a depot. It must be set before the first use.
+	IsOnlyOutputSource bool
+	// NonUploadingMachines holds the IDs of the machines that do not upload their output to the depot. It must be set before the
 	// first use.
-	NoUpload map[string]bool
+	NonUploadingMachines map[string]bool
 	// Depot, if set before the first use, ends the wait for a Match exec program once it has the order's result.
-	Depot *Depot
+	Depot *DepotReader
 
-	via            reach.Reach
-	connectSlots   chan struct{} // limits the connections that are being opened
-	depotWasFaster atomic.Bool   // the depot was faster than a Match exec program
+	via                reach.Reach
+	connectSlots       chan struct{} // limits the connections that are being opened
+	depotBeatMatchExec atomic.Bool   // the depot was faster than a Match exec program
 
 	mu                sync.Mutex
 	lastAttemptFailed map[string]bool // the last attempt has failed
 	everReached       map[string]bool // any attempt has succeeded
-	// firstAgent is the first agent that was reached. It stays open so that a private mux, which serves only this command,
+	// keptOpenAgent is the first agent that was reached. It stays open so that a private mux, which serves only this command,
 	// keeps its connections between requests.
-	firstAgent *reach.Agent
+	keptOpenAgent *reach.Agent
 }
 
-// NewLinks returns a Links that connects with via.
-func NewLinks(via reach.Reach) *Links {
-	return &Links{via: via, connectSlots: make(chan struct{}, fanout.DefaultParallel), lastAttemptFailed: map[string]bool{}, everReached: map[string]bool{}}
+// NewSSHAccess returns an SSHAccess that connects with via.
+func NewSSHAccess(via reach.Reach) *SSHAccess {
+	return &SSHAccess{via: via, connectSlots: make(chan struct{}, fanout.DefaultParallel), lastAttemptFailed: map[string]bool{}, everReached: map[string]bool{}}
 }
 
 // Close releases the connections. No other method may be running.
-func (l *Links) Close() {
-	if l.firstAgent != nil {
-		l.firstAgent.Close()
+func (l *SSHAccess) Close() {
+	if l.keptOpenAgent != nil {
+		l.keptOpenAgent.Close()
 	}
 }
 
 // Reaches implements Waker.
-func (l *Links) Reaches(m lookup.Machine) bool {
+func (l *SSHAccess) Reaches(m lookup.Machine) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return m.Link != nil && !l.lastAttemptFailed[m.ID]
 }
 
-func (l *Links) hasReached(machine string) bool {
+func (l *SSHAccess) hasReached(machine string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.everReached[machine]
 }
 
 // connect returns the machine's agent, and the function that releases it.
-func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
+func (l *SSHAccess) connect(ctx context.Context, one *fanout.MachineCall) (agent *reach.Agent, release func(), err error) {
 	select {
 	case l.connectSlots <- struct{}{}:
 		defer func() { <-l.connectSlots }()
@@ -96,11 +96,11 @@ func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *re
 		return nil, nil, ctx.Err()
 	}
 
-	if err = l.checkWorthTrying(one); err == nil {
+	if err = l.checkLoginNotRefused(one); err == nil {
 		agent, err = l.via.OpenAgentFor(sudo.WithoutPrompts(ctx), one)
 	}
 	if err == nil {
-		err = awaitReady(ctx, agent, l.needsSSH(one))
+		err = awaitAgentConnected(ctx, agent, l.outputNeedsSSH(one))
 	}
 
 	l.mu.Lock()
@@ -111,8 +111,8 @@ func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *re
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case l.firstAgent == nil:
-		l.firstAgent = agent
+	case l.keptOpenAgent == nil:
+		l.keptOpenAgent = agent
 		return agent, func() {}, nil
 	}
 
@@ -123,12 +123,14 @@ func (l *Links) connect(ctx context.Context, one *fanout.MachineCall) (agent *re
 // login by another command ends this early.
 const loginRefusalWindow = 24 * time.Hour
 
-// needsSSH reports whether no depot has the machine's output.
-func (l *Links) needsSSH(one *fanout.MachineCall) bool { return l.IsOnlySource || l.NoUpload[one.ID] }
+// outputNeedsSSH reports whether no depot has the machine's output.
+func (l *SSHAccess) outputNeedsSSH(one *fanout.MachineCall) bool {
+	return l.IsOnlyOutputSource || l.NonUploadingMachines[one.ID]
+}
 
-// checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
-func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
-	if one.Link == nil || (l.needsSSH(one) && !one.Link.UsesSudo()) { // each failed sudo can send mail to root
+// checkLoginNotRefused returns an error if SSH would probably refuse the login, and the order does not need SSH.
+func (l *SSHAccess) checkLoginNotRefused(one *fanout.MachineCall) error {
+	if one.Link == nil || (l.outputNeedsSSH(one) && !one.Link.UsesSudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 
@@ -148,8 +150,8 @@ func (l *Links) checkWorthTrying(one *fanout.MachineCall) error {
 	return nil
 }
 
-// awaitReady waits until the agent is connected. It closes the agent if that fails.
-func awaitReady(ctx context.Context, agent *reach.Agent, isOnlySource bool) error {
+// awaitAgentConnected waits until the agent is connected. It closes the agent if that fails.
+func awaitAgentConnected(ctx context.Context, agent *reach.Agent, isOnlySource bool) error {
 	limit := connectTimeout
 	if isOnlySource {
 		limit = sshOnlyConnectTimeout
@@ -171,10 +173,10 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlySource bool) erro
 	return err
 }
 
-// PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
+// RequestPickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
 // agent refuses the request.
-func (l *Links) PickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
-	agent, release, err := l.connect(l.markOptional(ctx, one, order), one)
+func (l *SSHAccess) RequestPickUp(ctx context.Context, one *fanout.MachineCall, order string) (started bool, err error) {
+	agent, release, err := l.connect(l.withOptionalSSH(ctx, one, order), one)
 	if err != nil {
 		return false, err
 	}
@@ -185,8 +187,8 @@ func (l *Links) PickUp(ctx context.Context, one *fanout.MachineCall, order strin
 	return session != "", err
 }
 
-// Cancel tells the machine's agent never to start an order. An older agent refuses the request.
-func (l *Links) Cancel(ctx context.Context, one *fanout.MachineCall, order string) error {
+// PreventOrderStart tells the machine's agent never to start an order. An older agent refuses the request.
+func (l *SSHAccess) PreventOrderStart(ctx context.Context, one *fanout.MachineCall, order string) error {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
 		return err
@@ -194,12 +196,12 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.MachineCall, order strin
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
-	return agent.CancelOrder(ctx, order)
+	return agent.PreventOrderStart(ctx, order)
 }
 
-// Unblocked implements Waker.
-func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	agent, release, err := l.connect(l.markOptional(ctx, one, order), one)
+// IsAgentUnblocked implements Waker.
+func (l *SSHAccess) IsAgentUnblocked(ctx context.Context, one *fanout.MachineCall, order string) bool {
+	agent, release, err := l.connect(l.withOptionalSSH(ctx, one, order), one)
 	if err != nil {
 		return false
 	}
@@ -213,8 +215,8 @@ func (l *Links) Unblocked(ctx context.Context, one *fanout.MachineCall, order st
 // ErrNoSession means that the machine has no session for an order.
 var ErrNoSession = errors.New("the machine has no output for the order")
 
-// FindSession returns the session of an order.
-func FindSession(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
+// FindOrderSession returns the session of an order.
+func FindOrderSession(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	list, err := agent.Sessions(ctx)
@@ -228,26 +230,26 @@ func FindSession(ctx context.Context, agent *reach.Agent, order string) (wire.Se
 	return list.Sessions[i], nil
 }
 
-// print writes the output of an order from an offset on, and returns the offset up to which it has written.
-func (l *Links) print(ctx context.Context, one *fanout.MachineCall, order string, from int64) (at int64, err error) {
+// printOutputFrom writes the output of an order from an offset on, and returns the offset up to which it has written.
+func (l *SSHAccess) printOutputFrom(ctx context.Context, one *fanout.MachineCall, order string, from int64) (at int64, err error) {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
 		return from, err
 	}
 	defer release()
 
-	session, err := FindSession(ctx, agent, order)
+	session, err := FindOrderSession(ctx, agent, order)
 	if err != nil {
 		return from, err
 	}
 
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
-		Machine:          command.Quote(one.DisplayName()),
-		Stdout:           countedStdout{one},
-		Stderr:           one.RawErr,
-		IsTerminal:       command.IsTerminal(one.Stdout),
-		IsStderrTerminal: command.IsTerminal(one.Stderr),
-		ReconnectTimeout: reconnectTimeout,
+		QuotedMachineName: command.Quote(one.DisplayName()),
+		Stdout:            countedStdout{one},
+		Stderr:            one.RawErr,
+		IsOutputTerminal:  command.IsTerminal(one.Stdout),
+		IsStderrTerminal:  command.IsTerminal(one.Stderr),
+		ReconnectTimeout:  reconnectTimeout,
 		OnOutputLost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 			one.LostOutputBytes += to - from

@@ -15,16 +15,16 @@ import (
 // codeOutputStays is the wire.MissingOutput.Code for a machine that neither SSH nor a depot reaches.
 const codeOutputStays = "no_route"
 
-// giveUpOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
-func (s *watchRun) giveUpOutput(m *watchedOrder, err error) {
+// recordMissingOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
+func (s *watchRun) recordMissingOutput(m *watchedOrder, err error) {
 	again := outputHint(phrase.QualifiedOrderID(m.Order)).Sentence()
 	switch {
-	case err == nil || !s.Source.Reaches(m.Machine):
+	case err == nil || !s.OutputSource.Reaches(m.Machine):
 		m.missingOutput = &wire.MissingOutput{Code: codeOutputStays, Message: "the machine is not reachable over SSH", Hint: again}
 		if s.SuggestDepot {
 			m.missingOutput.Hint += "\n" + DepotHint.Sentence()
 		}
-		s.noteUnreachableOutput(m.Target)
+		s.warnOfUnreachableOutput(m.Target)
 	case errors.Is(err, ErrNotUploaded):
 		m.missingOutput = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
@@ -33,13 +33,13 @@ func (s *watchRun) giveUpOutput(m *watchedOrder, err error) {
 	}
 }
 
-func (s *watchRun) noteUnreachableOutput(m batch.Target) {
+func (s *watchRun) warnOfUnreachableOutput(m batch.Target) {
 	advice := ""
 	if s.SuggestDepot {
 		advice = "; " + DepotHint.Sentence()
 	}
 	switch {
-	case s.Report.OmitsSuccesses(), !s.isFirstNote("output stays"):
+	case s.Report.OmitsSuccesses(), !s.firstTimeFor("output stays"):
 	case s.singleMachine:
 		s.notef("fleet: the output remains on %s, which is not reachable over SSH%s", m.DisplayName(), advice)
 	default:
@@ -47,8 +47,8 @@ func (s *watchRun) noteUnreachableOutput(m batch.Target) {
 	}
 }
 
-// noteMissingOutput names the machines whose output fleet has failed to get, once for each kind of cause.
-func (s *watchRun) noteMissingOutput() {
+// warnOfMissingOutput names the machines whose output fleet has failed to get, once for each kind of cause.
+func (s *watchRun) warnOfMissingOutput() {
 	var firsts []*wire.MissingOutput
 	names := map[string][]string{}
 	for _, m := range s.targets {
@@ -68,7 +68,7 @@ func (s *watchRun) noteMissingOutput() {
 		if len(names[missing.Code]) > 1 {
 			failure = failure.WithSteps(outputHint(s.BatchName))
 		}
-		NoteFailure(s.Report.ProgressSafeCall().Call, "fleet: "+phrase.JoinNamesTruncated(names[missing.Code]), failure)
+		PrintFailure(s.Report.ProgressSafeCall().Call, "fleet: "+phrase.JoinNamesTruncated(names[missing.Code]), failure)
 	}
 }
 
@@ -80,9 +80,9 @@ const CodeGaps = "output_missing"
 // GapsHint names the commands that transfer large output whole.
 const GapsHint = "for large output, write it to a file on the machine and use fleet run --fetch FILE, or use fleet exec"
 
-// WithGaps adds the size of an output's gaps to the reason why its end is missing, which can be nil. It returns nil if
+// WithLostBytes adds the size of an output's gaps to the reason why its end is missing, which can be nil. It returns nil if
 // the output is complete.
-func WithGaps(missing *wire.MissingOutput, lostBytes int64) *wire.MissingOutput {
+func WithLostBytes(missing *wire.MissingOutput, lostBytes int64) *wire.MissingOutput {
 	if lostBytes == 0 {
 		return missing
 	}

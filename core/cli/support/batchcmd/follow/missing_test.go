@@ -44,7 +44,7 @@ func TestDepotIsTriedForAsLongAsOutputCanCome(t *testing.T) {
 	}
 }
 
-// depotDown is a Source whose depot does not come back.
+// depotDown is an OutputSource whose depot does not come back.
 type depotDown struct{}
 
 func (depotDown) Reaches(lookup.Machine) bool                              { return true }
@@ -61,7 +61,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
 		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
-		w := Watch{Plane: f, BatchName: "b", Source: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
+		w := Watch{Plane: f, BatchName: "b", OutputSource: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 		if err := w.Run(t.Context(), targets); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)
 		}
@@ -88,7 +88,7 @@ func TestWatchShowsDownload(t *testing.T) {
 	})
 }
 
-// gapThen is a Source whose output is missing its first seven bytes, and ends with an error, which can be nil.
+// gapThen is an OutputSource whose output is missing its first seven bytes, and ends with an error, which can be nil.
 type gapThen struct{ err error }
 
 func (gapThen) Reaches(lookup.Machine) bool { return true }
@@ -104,7 +104,7 @@ func TestResultReportsGaps(t *testing.T) { // R39
 			f.end(0, 0)
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
-			w := Watch{Plane: f, BatchName: "b", Source: source, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
+			w := Watch{Plane: f, BatchName: "b", OutputSource: source, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 
 			err := w.Run(t.Context(), targets)
 			got := w.Report.Results()[0].OutputMissing

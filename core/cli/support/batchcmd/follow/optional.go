@@ -16,21 +16,21 @@ import (
 // resultPollInterval is how often fleet polls for an order's result while a Match exec program runs.
 const resultPollInterval = time.Second
 
-// markOptional marks a connection as optional if the depot may get the order's output.
-func (l *Links) markOptional(ctx context.Context, one *fanout.MachineCall, order string) context.Context {
+// withOptionalSSH marks a connection as optional if the depot may get the order's output.
+func (l *SSHAccess) withOptionalSSH(ctx context.Context, one *fanout.MachineCall, order string) context.Context {
 	if !l.Depot.Reaches(one.Machine) {
 		return ctx
 	}
-	return sshconfig.WithOptionalConn(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
+	return sshconfig.WithOptionalConn(ctx, func(ctx context.Context) bool { return l.awaitOutputInDepot(ctx, one.ID, order) })
 }
 
-// awaitResult waits until the order's result is available without SSH. It returns false if ctx ends first, or if the
+// awaitOutputInDepot waits until the order's result is available without SSH. It returns false if ctx ends first, or if the
 // output in the depot has a gap.
-func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
+func (l *SSHAccess) awaitOutputInDepot(ctx context.Context, machine, order string) bool {
 	for backoff.Sleep(ctx, resultPollInterval) {
 		switch whole, err := l.Depot.hasWholeOutput(ctx, machine, order); {
 		case whole:
-			l.depotWasFaster.Store(true)
+			l.depotBeatMatchExec.Store(true)
 			return true
 		case err == nil:
 			return false
@@ -41,8 +41,8 @@ func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
 
 // canSkipSSH reports whether the depot has the result, after it was faster than another machine's Match exec program.
 // Otherwise a batch would start and stop the program for each machine.
-func (l *Links) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order string) bool {
-	if !l.depotWasFaster.Load() {
+func (l *SSHAccess) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order string) bool {
+	if !l.depotBeatMatchExec.Load() {
 		return false
 	}
 
@@ -54,19 +54,19 @@ func (l *Links) canSkipSSH(ctx context.Context, one *fanout.MachineCall, order s
 
 // hasWholeOutput reports whether the depot has all output of an order, without gaps. It returns an error if that is not known
 // yet.
-func (d *Depot) hasWholeOutput(ctx context.Context, machine, id string) (bool, error) {
+func (d *DepotReader) hasWholeOutput(ctx context.Context, machine, id string) (bool, error) {
 	stream, err := d.startDownload(ctx, machine, id, depot.StreamOutput)
 	switch {
 	case err != nil:
 		return false, err
-	case !wire.OrderEnded(stream.record.State):
+	case !wire.OrderEnded(stream.order.State):
 		return false, ErrNotUploaded
-	case stream.record.StartedAt == nil: // there is no output
+	case stream.order.StartedAt == nil: // there is no output
 		return true, nil
 	}
 
 	for end := int64(0); ; {
-		body, last, err := stream.read(ctx)
+		body, last, err := stream.awaitNextObject(ctx)
 		if err != nil {
 			return false, err
 		}

@@ -43,12 +43,12 @@ func TestMatchExecIsAbandonedOnlyForWholeResult(t *testing.T) {
 				defer cancel()
 
 				var got time.Duration
-				links := Links{Depot: s.reader()}
-				if links.awaitResult(ctx, "m", "o") {
+				links := SSHAccess{Depot: s.reader()}
+				if links.awaitOutputInDepot(ctx, "m", "o") {
 					got = time.Since(s.began)
 				}
-				if got != tt.want || links.depotWasFaster.Load() != (tt.want != never) {
-					t.Errorf("got %v (abandoned = %v), want %v", got, links.depotWasFaster.Load(), tt.want)
+				if got != tt.want || links.depotBeatMatchExec.Load() != (tt.want != never) {
+					t.Errorf("got %v (abandoned = %v), want %v", got, links.depotBeatMatchExec.Load(), tt.want)
 				}
 			})
 		})
@@ -70,15 +70,15 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				got := 0
-				links := NewLinks(reach.Reach{Open: func(ctx context.Context, _ *factory.Call, _ lookup.Machine) (reach.Target, error) {
+				links := NewSSHAccess(reach.Reach{Open: func(ctx context.Context, _ *factory.Call, _ lookup.Machine) (reach.Target, error) {
 					got++
 					if sshconfig.IsOptionalConn(ctx) != tt.hasDepot {
 						t.Errorf("want optional = %v", tt.hasDepot)
 					}
 					return nil, errors.New("refused")
 				}})
-				links.IsOnlySource = true // skips the lookup of earlier refusals
-				links.depotWasFaster.Store(tt.abandoned)
+				links.IsOnlyOutputSource = true // skips the lookup of earlier refusals
+				links.depotBeatMatchExec.Store(tt.abandoned)
 
 				s := newShelf(t)
 				s.record.StartedAt = new(wire.Time)
@@ -92,7 +92,7 @@ func TestOutputTriesSSHAtMostOnce(t *testing.T) {
 				discard := command.NewText(io.Discard)
 				call := factory.CallOf(&command.Call{Stdout: discard, Stderr: discard, Getenv: func(string) string { return "" }})
 				one := fanout.NewMachineCall(call, lookup.Machine{ID: "m", Link: new(localstate.Link)})
-				err := Outputs{Plane: s, Links: links, Depot: links.Depot}.Print(t.Context(), one, "o")
+				err := SSHOrDepotOutput{Plane: s, Links: links, Depot: links.Depot}.Print(t.Context(), one, "o")
 				if (err == nil) != tt.uploaded || got != tt.want {
 					t.Errorf("got %d attempts (%v), want %d", got, err, tt.want)
 				}

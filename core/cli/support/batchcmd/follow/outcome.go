@@ -23,7 +23,7 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 		return 0, batch.MayHaveRunError(o)
 	}
 	if o.Code == wire.OrderUnsigned {
-		return 0, unsignedError(o)
+		return 0, unsignedResultError(o)
 	}
 
 	code := cmp.Or(o.Code, o.State)
@@ -35,8 +35,8 @@ func ExitCode(o wire.OrderRecord) (int, error) {
 	return 0, f.WithSteps(refusalHints(o)...)
 }
 
-// unsignedError returns the error for a result that the plane reports but the machine did not sign.
-func unsignedError(o wire.OrderRecord) error {
+// unsignedResultError returns the error for a result that the plane reports but the machine did not sign.
+func unsignedResultError(o wire.OrderRecord) error {
 	name := phrase.MachineNameOrID(o.MachineName, o.Machine)
 	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.QualifiedOrderID(o)).
 		WithSteps(
@@ -118,9 +118,9 @@ func refusalHints(o wire.OrderRecord) []remedy.Step {
 	return nil
 }
 
-// isOpen reports whether an order has no result to report yet. A successful order stays open while the plane still
+// awaitsResult reports whether an order has no result to report yet. A successful order stays open while the plane still
 // awaits something from its machine, such as a check-in after a reboot.
-func isOpen(o wire.OrderRecord) bool {
+func awaitsResult(o wire.OrderRecord) bool {
 	return !wire.OrderEnded(o.State) || (o.Succeeded() && o.Awaits != "")
 }
 
@@ -131,22 +131,22 @@ func IsStalled(o wire.OrderRecord) bool {
 		return o.Silent
 	}
 	return slices.ContainsFunc(o.WaitsFor, func(reason string) bool {
-		return !endsByItself(reason) && !(o.Repair && wire.YieldsToRepair(reason))
+		return !isTransientWaitReason(reason) && !(o.Repair && wire.YieldsToRepair(reason))
 	})
 }
 
-// isHeldByMachine reports whether an order is stalled only because the plane believes that its machine is offline, stopped
+// isStalledByMachineState reports whether an order is stalled only because the plane believes that its machine is offline, stopped
 // or blocked. That information may be out of date.
-func isHeldByMachine(o wire.OrderRecord) bool {
+func isStalledByMachineState(o wire.OrderRecord) bool {
 	other := func(reason string) bool {
 		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
-		return !away && !wire.BlocksOrders(reason) && !endsByItself(reason)
+		return !away && !wire.BlocksOrders(reason) && !isTransientWaitReason(reason)
 	}
 	return o.State == wire.OrderWaiting && IsStalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
 }
 
-// endsByItself reports whether a reason for waiting ends by itself, as other work proceeds.
-func endsByItself(reason string) bool {
+// isTransientWaitReason reports whether a reason for waiting ends by itself, as other work proceeds.
+func isTransientWaitReason(reason string) bool {
 	switch reason {
 	case wire.OrderWaitsCheckIn, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsSlot,
 		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed, wire.OrderShuttingDown, wire.OrderWaitsBoot:

@@ -21,10 +21,10 @@ const (
 	reconnectsAfterEnd = 3
 )
 
-// printAcrossBoots is like Links.print. If SSH loses a machine whose order has phases, it keeps trying until the order has
+// printAcrossBoots is like Links.printOutputFrom. If SSH loses a machine whose order has phases, it keeps trying until the order has
 // ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
-func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
-	at, err := o.Links.print(ctx, one, order, 0)
+func (o SSHOrDepotOutput) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, order string) error {
+	at, err := o.Links.printOutputFrom(ctx, one, order, 0)
 	hasPhases := false
 	for left := reconnectsAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
 		record, unknown := o.Plane.Order(ctx, one.ID, order)
@@ -41,50 +41,52 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.MachineCall, 
 			return ctx.Err()
 		case <-time.After(reconnectInterval):
 		}
-		at, err = o.Links.print(ctx, one, order, at)
+		at, err = o.Links.printOutputFrom(ctx, one, order, at)
 	}
 
 	return err
 }
 
-// notePhase prints a message when an order enters a phase after its script, once per phase. It stays silent if fleet is
+// announcePhase prints a message when an order enters a phase after its script, once per phase. It stays silent if fleet is
 // printing the order's output, where the machine announces its phases itself. The plane learns of a phase later, so
 // this message would appear out of order.
-func (s *watchRun) notePhase(m *watchedOrder) {
+func (s *watchRun) announcePhase(m *watchedOrder) {
 	phase := m.Order.Phase
 	if s.printsOutputOf(m) || s.json || s.Report.GroupsOutput() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
-	if s.isFirstNote("phase " + m.ID + " " + phase) {
+	if s.firstTimeFor("phase " + m.ID + " " + phase) {
 		s.notef("fleet: %s: phase %s", s.Report.MachineLabel(m.Machine), phase)
 	}
 }
 
-// NotePhases prints what an order's exit code does not show: what happened to a failed change, such as being undone, or
+// PrintWarningOrPhaseFailure prints what an order's exit code does not show: what happened to a failed change, such as being undone, or
 // a successful order's warning. It prints nothing for other orders.
-func NotePhases(c *command.Call, o wire.OrderRecord) {
+func PrintWarningOrPhaseFailure(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
 		c.Notef("%s: %s", phrase.QualifiedOrderID(o), describeWarning(o.Warning))
 	}
 	if description := phrase.DescribeOrderFailure(o); description != "" && !c.WantsJSON() {
-		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeHint(phrase.QualifiedOrderID(o)))
-		NoteFailure(c, phrase.QualifiedOrderID(o), failure)
+		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(failedOutputHint(phrase.QualifiedOrderID(o)))
+		PrintFailure(c, phrase.QualifiedOrderID(o), failure)
 	}
 }
 
-// causeHint returns the hint that shows the output of a failed order or batch.
-func causeHint(name string) remedy.Step { return remedy.Inspect("to see why", "order", "output", name) }
+// failedOutputHint returns the hint that shows the output of a failed order or batch.
+func failedOutputHint(name string) remedy.Step {
+	return remedy.Inspect("to see why", "order", "output", name)
+}
 
 // printsOutputOf reports whether the user gets the whole output of a target.
 func (s *watchRun) printsOutputOf(m *watchedOrder) bool {
-	return s.Source != nil && m.missingOutput == nil
+	return s.OutputSource != nil && m.missingOutput == nil
 }
 
 // exitCause explains the exit code of a target. It has no hint if the output has already shown the cause.
 func (s *watchRun) exitCause(m *watchedOrder) fanout.ExitCause {
 	cause := fanout.ExitCause{Message: phrase.DescribeOrderFailure(m.Order)}
 	if !s.printsOutputOf(m) {
-		cause.Hint = causeHint(s.BatchName).Sentence()
+		cause.Hint = failedOutputHint(s.BatchName).Sentence()
 	}
 	return cause
 }

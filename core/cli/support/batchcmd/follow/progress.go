@@ -9,41 +9,41 @@ import (
 // maxProgressMachines is the number of machines up to which a watch shows the progress of each download.
 const maxProgressMachines = 5
 
-// downloadNote is what the user was last told about a download.
-type downloadNote struct {
+// downloadProgress is what the user was last told about a download.
+type downloadProgress struct {
 	progressTenths int // of the size, plus 1
 	stuckReason    string
 }
 
-// noteDownload prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
+// printDownloadProgress prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
 // maxProgressMachines, it names only one machine per reason.
-func (s *watchRun) noteDownload(m *watchedOrder) {
+func (s *watchRun) printDownloadProgress(m *watchedOrder) {
 	d := m.Order.Download
 	if d == nil || s.json {
 		return
 	}
 
-	now := downloadNote{d.Percent()/10 + 1, d.StuckReason}
-	if now == m.lastDownloadNote {
+	now := downloadProgress{d.Percent()/10 + 1, d.StuckReason}
+	if now == m.lastShownProgress {
 		return
 	}
 
-	m.lastDownloadNote = now
+	m.lastShownProgress = now
 	name := s.Report.MachineLabel(m.Machine)
 	description := phrase.DescribeDownloadProgress(*d)
-	if cause := describeStuck(d.StuckReason); cause != "" {
+	if cause := describeStuckDownload(d.StuckReason); cause != "" {
 		description += " (" + cause + ")"
 	}
 
 	if len(s.targets) <= maxProgressMachines {
 		s.notef("fleet: %s: %s", name, description)
-	} else if s.isFirstNote("download " + describeStuck(d.StuckReason)) {
+	} else if s.firstTimeFor("download " + describeStuckDownload(d.StuckReason)) {
 		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.BatchName))
 	}
 }
 
-// describeStuck explains a value of wire.OrderDownload.StuckReason, or returns "".
-func describeStuck(code string) string {
+// describeStuckDownload explains a value of wire.OrderDownload.StuckReason, or returns "".
+func describeStuckDownload(code string) string {
 	switch code {
 	case wire.StuckUnreachable:
 		return "the machine cannot connect to the depot"

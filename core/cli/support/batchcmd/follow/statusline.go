@@ -25,10 +25,10 @@ func (s *watchRun) showStatus(counts map[string]int) {
 
 	only := s.targets[0]
 	doing := describeActivity(only.Order)
-	if only.started && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
+	if only.agentReportedStart && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
 		doing = "running"
 	}
-	if !only.reported {
+	if !only.resultReported {
 		s.Report.SetProgress(fmt.Sprintf("[%v] %s: %s", elapsed.Truncate(time.Second), s.Report.MachineLabel(only.Machine), doing))
 	}
 }
