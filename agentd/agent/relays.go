@@ -36,7 +36,7 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 
 	route := s.depotRoute()
 	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, DataDir: dirs.Data, RuntimeDir: dirs.Runtime,
-		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
+		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRootsPEM})
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func (a *Agent) depotRoute() depot.Route {
 func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() time.Duration) depot.Route {
 	route := depot.Route{Proxy: via, ClockLag: clockLag}
 	if p, _ := store.PlaneAndGate(); p != nil {
-		route.ProxyRoots = p.RootsPEM
+		route.ProxyRootsPEM = p.RootsPEM
 	}
 	return route
 }
@@ -29,20 +29,20 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 func (a *Agent) newDepotUploader(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
 	route := a.depotRoute()
 	route.CurrentProxy = func() proxy.Setting { return a.proxy.Load().Setting }
-	route.SaveTraffic = stuck // the watcher still probes both ports, at a rate that R45 allows
-	return reportingDepotWriter{depot.NewWriter(grant, route), func(err error) {
+	route.AvoidPlanePort = stuck // the watcher still probes both ports, at a rate that R45 allows
+	return reportingDepotWriter{depot.NewSlotWriter(grant, route), func(err error) {
 		a.depotWatch.RecordResult(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
 	}}
 }
 
 // reportingDepotWriter reports the result of each upload.
 type reportingDepotWriter struct {
-	*depot.Writer
+	*depot.SlotWriter
 	onResult func(error)
 }
 
 func (w reportingDepotWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
-	err := w.Writer.Put(ctx, o, data)
+	err := w.SlotWriter.Put(ctx, o, data)
 	w.onResult(err)
 	return err
 }

@@ -181,7 +181,7 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 	}
 
 	tried := port
-	if at.HasSecondPort() {
+	if at.AlsoTriesPlanePort() {
 		tried += " or 443"
 	}
 

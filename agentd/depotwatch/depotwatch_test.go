@@ -21,7 +21,7 @@ func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
 	through := func(status int) error {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		defer server.Close()
-		writer := depot.NewWriter(&wire.DepotGrant{URL: depotURL}, depot.Route{Proxy: proxy.Setting{URL: secret.FromString(server.URL)}})
+		writer := depot.NewSlotWriter(&wire.DepotGrant{URL: depotURL}, depot.Route{Proxy: proxy.Setting{URL: secret.FromString(server.URL)}})
 		defer writer.Close()
 		return writer.Put(t.Context(), depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, []byte("x"))
 	}

@@ -44,12 +44,12 @@ func (d *memoryDepot) ObjectURL(o depot.Object) (string, error) {
 }
 
 // offerOf uploads a text to a new depot.
-func offerOf(t *testing.T, text string) (*depot.Client, *depot.Offer) {
+func offerOf(t *testing.T, text string) (*depot.Client, *depot.ArchiveOffer) {
 	d := new(memoryDepot)
 	d.server = httptest.NewTLSServer(d)
 	t.Cleanup(d.server.Close)
 
-	files, err := depot.SendFiles(t.Context(), d, depot.Route{}, strings.NewReader(text), false)
+	files, err := depot.UploadOrderFiles(t.Context(), d, depot.Route{}, strings.NewReader(text), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 		"unknown base":  {"other", "patch", "", false},
 	} {
 		client, offer := offerOf(t, c.patch)
-		offer.Base = digest(c.base)
+		offer.BaseSHA256 = digest(c.base)
 		s := &archiveSource{
 			carrier:     &carrier{shimPath: dir + "/agentd-shim"},
 			files:       &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: digest(signed)},

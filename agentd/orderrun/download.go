@@ -74,7 +74,7 @@ func (h *carrier) downloadFiles(ctx context.Context, dir string) error {
 	defer rmtree.Remove(objects)
 	defer depot.LowerGCTarget()()
 
-	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.FromString(p.Proxy), NoProxy: p.NoProxy}, ProxyRootsPEM: p.ProxyRoots}
 	if p.KeysToRecheck != nil {
 		source := proxy.SettingSource{DataDir: string(p.KeysToRecheck.DataDir), ServiceEnvSetting: route.Proxy}
 		route.CurrentProxy = source.Current

@@ -17,7 +17,7 @@ type Checkpoint struct {
 	OrderExpiresAt time.Time       `json:"expires_at"`
 	Depot          wire.OrderDepot `json:"depot"`
 
-	QuotaUsedBytes int64 `json:"used_bytes"` // of depot.OutputLimit, by the objects before NextSpan
+	QuotaUsedBytes int64 `json:"used_bytes"` // of depot.MaxOutputBytes, by the objects before NextSpan
 	NextSpan       span  `json:"next"`
 	// AllOutputSent means that the depot has all output. NextFetchedPiece is the number of the next piece of the archive.
 	AllOutputSent    bool `json:"output_sent,omitempty"`
@@ -56,12 +56,12 @@ func (t *Checkpoint) encode() []byte {
 }
 
 func (t *Checkpoint) depotObject(stream string, number int) depot.Object {
-	return depot.Object{Slot: depot.SlotOf(t.Audience, t.MachineID, t.OrderID, t.OrderExpiresAt), Stream: stream, Number: number}
+	return depot.Object{Slot: depot.SlotOf(t.Audience, t.MachineID, t.OrderID, t.OrderExpiresAt), Stream: stream, SequenceNumber: number}
 }
 
 // isQuotaNearlyUsed reports whether the depot has room only for the end of the output.
 func (t *Checkpoint) isQuotaNearlyUsed() bool {
-	return t.QuotaUsedBytes >= depot.OutputLimit-depot.OutputReserve
+	return t.QuotaUsedBytes >= depot.MaxOutputBytes-depot.OutputReserveBytes
 }
 
 // chooseNextSpan chooses the range of the next object from the output that the session has, which is [oldest, end). It reports

@@ -241,8 +241,8 @@ func (j *job) saveCheckpoint() {
 }
 
 // readPart returns what the spool has of a range. After an error, the part has the output up to the damage.
-func readPart(stored *outputspool.Reader, s span) (depot.Part, error) {
-	part := depot.Part{Offset: min(max(s.From, stored.State().OldestOffset), s.To)}
+func readPart(stored *outputspool.Reader, s span) (depot.OutputPart, error) {
+	part := depot.OutputPart{Offset: min(max(s.From, stored.State().OldestOffset), s.To)}
 	cursor := stored.Cursor(part.Offset)
 	defer cursor.Close()
 	for cursor.Offset() < s.To {
@@ -268,7 +268,7 @@ func (j *job) sealAndPut(ctx context.Context, o depot.Object, body []byte, last 
 	}
 
 	j.connect()
-	if kept || len(data) <= depot.SmallObjectBytes {
+	if kept || len(data) <= depot.MaxNonResumableBytes {
 		err = j.storage.Put(ctx, o, data)
 	} else {
 		err = j.putAndSaveIfSlow(ctx, o, data)

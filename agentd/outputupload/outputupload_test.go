@@ -23,7 +23,7 @@ import (
 type machine struct {
 	t        *testing.T
 	dir      string
-	key      *depot.Key
+	key      *depot.AgeKey
 	spool    *outputspool.Spool
 	uploader *Uploader
 	stop     func()
@@ -31,7 +31,7 @@ type machine struct {
 	mu       sync.Mutex
 	finished bool
 	answer   error // Put returns it after it has stored the object
-	parts    []depot.Part
+	parts    []depot.OutputPart
 	trailer  []byte
 	complete bool
 	sent     map[string]bool // the different bytes that Put has got
@@ -48,7 +48,7 @@ func must(t *testing.T, err error) {
 func newMachine(t *testing.T, usedBytes int64) *machine {
 	m := &machine{t: t, dir: t.TempDir(), sent: map[string]bool{}}
 	var err error
-	m.key, err = depot.NewKey()
+	m.key, err = depot.NewAgeKey()
 	must(t, err)
 	m.spool, err = outputspool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
 	must(t, err)
@@ -111,17 +111,17 @@ func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
 
 	m.sent[string(data)] = true
 	body, last, err := o.Open(m.key, data)
-	if err == nil && last && o.Number == len(m.parts)+1 {
+	if err == nil && last && o.SequenceNumber == len(m.parts)+1 {
 		m.trailer = body
 		return m.answer
 	}
 
-	part, partErr := depot.ParsePart(body)
-	if err != nil || partErr != nil || o.Number > len(m.parts) {
-		m.t.Errorf("object %d after %d: %v, %v", o.Number, len(m.parts), err, partErr)
+	part, partErr := depot.ParseOutputPart(body)
+	if err != nil || partErr != nil || o.SequenceNumber > len(m.parts) {
+		m.t.Errorf("object %d after %d: %v, %v", o.SequenceNumber, len(m.parts), err, partErr)
 	}
 
-	if o.Number == len(m.parts) {
+	if o.SequenceNumber == len(m.parts) {
 		m.parts = append(m.parts, part)
 		m.complete = last
 	}
@@ -244,7 +244,7 @@ func TestUploadEndsAtDeadline(t *testing.T) {
 
 func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, depot.OutputLimit-depot.OutputReserve-1)
+		m := newMachine(t, depot.MaxOutputBytes-depot.OutputReserveBytes-1)
 		m.after(time.Minute, func() { m.print("start") })
 		m.after(time.Minute, func() {
 			for range 2 * depot.MaxPartBytes / outputspool.MaxRecord {
@@ -260,7 +260,7 @@ func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
 func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t, 0)
-		text := strings.Repeat("x", depot.SmallObjectBytes)
+		text := strings.Repeat("x", depot.MaxNonResumableBytes)
 		m.after(time.Minute, func() {
 			m.print(text)
 			m.finished = true

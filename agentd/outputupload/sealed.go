@@ -19,15 +19,15 @@ func (j *job) sealedPath() string { return filepath.Join(j.sessionDir, shim.Seal
 // loadOrSeal returns the bytes of an object. Each sealing gives other bytes, and an upload can continue only with the same
 // ones, so it prefers those of an earlier attempt. Their HMAC shows that they are whole, and belong to this object.
 func (j *job) loadOrSeal(o depot.Object, body []byte, last bool) (data []byte, kept bool, err error) {
-	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObject); err == nil && o.HasValidMAC(data) {
+	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObjectBytes); err == nil && o.HasValidMAC(data) {
 		return data, true, nil
 	}
 	data, err = o.SealSigned(j.signer(), j.checkpoint.Depot.Readers, body, last)
 	return data, false, err
 }
 
-func (j *job) signer() depot.Signer {
-	by := depot.Signer{Machine: j.checkpoint.MachineID}
+func (j *job) signer() depot.MachineSigner {
+	by := depot.MachineSigner{Machine: j.checkpoint.MachineID}
 	if j.SigningKey != nil {
 		by.Key = j.SigningKey()
 	}

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// sendStdoutSizeTrailer sends depot.EncodeTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
+// sendStdoutSizeTrailer sends depot.EncodeOutputTrailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
 // never waits for it. After a failure, the reader assumes that standard output is incomplete.
 func (j *job) sendStdoutSizeTrailer(ctx context.Context) {
 	t := &j.checkpoint
@@ -18,12 +18,12 @@ func (j *job) sendStdoutSizeTrailer(ctx context.Context) {
 
 	trailer := t.depotObject(depot.StreamOutput, t.NextSpan.ObjectNumber+1)
 	mayHaveGaps := exit.LostBytes > 0 || t.isQuotaNearlyUsed()
-	hasSlot := t.Depot.Puts == nil || trailer.Number < depot.MaxOutputPuts
+	hasSlot := t.Depot.Puts == nil || trailer.SequenceNumber < depot.MaxOutputPuts
 	if !mayHaveGaps || !hasSlot {
 		return
 	}
 
-	data, err := trailer.SealSigned(j.signer(), t.Depot.Readers, depot.EncodeTrailer(*exit.StdoutBytes), true)
+	data, err := trailer.SealSigned(j.signer(), t.Depot.Readers, depot.EncodeOutputTrailer(*exit.StdoutBytes), true)
 	if err == nil {
 		j.connect()
 		err = j.storage.Put(ctx, trailer, data)

@@ -18,9 +18,9 @@ func TestTrailerFollowsOutputThatMayHaveGaps(t *testing.T) {
 		usedBytes  int64
 		want       []byte
 	}{
-		{"full depot", `{"stdout_bytes": 5}`, depot.OutputLimit - depot.OutputReserve, depot.EncodeTrailer(5)},
+		{"full depot", `{"stdout_bytes": 5}`, depot.MaxOutputBytes - depot.OutputReserveBytes, depot.EncodeOutputTrailer(5)},
 		{"short output", `{"stdout_bytes": 5}`, 0, nil},
-		{"older session host", `{}`, depot.OutputLimit - depot.OutputReserve, nil},
+		{"older session host", `{}`, depot.MaxOutputBytes - depot.OutputReserveBytes, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMachine(t, c.usedBytes)

@@ -31,7 +31,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, SSHHostByID: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
-		DepotUsage: &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
+		DepotUsage: &depot.Usage{SpaceUsage: depot.SpaceUsage{UsedBytes: 9, LimitBytes: 10}}, OutdatedImages: staleimages.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 

@@ -38,15 +38,15 @@ func (b BuiltIn) Reserve(ctx context.Context, need ReserveOptions) (Reservation,
 }
 
 func (b BuiltIn) requestReservation(ctx context.Context, path string, need ReserveOptions) (SignedReservation, error) {
-	if need.NeedsTouch {
+	if need.SigningNeedsTouch {
 		probeCtx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 		defer cancel()
-		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: StreamOutput}); err != nil && !errors.Is(err, ErrMissing) {
+		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: StreamOutput}); err != nil && !errors.Is(err, ErrObjectNotFound) {
 			return SignedReservation{}, err
 		}
 	}
 
-	text, err := json.Marshal(ReservationRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.SlotLimitBytes, Urgent: need.Urgent})
+	text, err := json.Marshal(ReservationRequest{DepotPin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), SlotLimitBytes: need.SlotLimitBytes, Urgent: need.UseEmergencySpace})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -56,7 +56,7 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Reser
 		return SignedReservation{}, err
 	}
 
-	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	body, err := json.Marshal(SignedRequest{SignedText: text, Signature: string(signature)})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -64,7 +64,7 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Reser
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 
-	signed, err := b.do(ctx, request{method: http.MethodPost, path: path, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
+	signed, err := b.do(ctx, request{method: http.MethodPost, path: path, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return SignedReservation{}, err
 	}
@@ -78,17 +78,17 @@ func (b BuiltIn) requestReservation(ctx context.Context, path string, need Reser
 
 // SendMemberList gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
 func (b BuiltIn) SendMemberList(ctx context.Context, list []byte, sign func(message []byte) ([]byte, error)) error {
-	_, err := b.doTeamRequest(ctx, request{method: http.MethodPut, path: PathTeam, maxResponseBytes: maxTextBytes}, list, sign)
+	_, err := b.doSignedTeamRequest(ctx, request{method: http.MethodPut, path: PathTeam, maxResponseBytes: maxShortResponseBytes}, list, sign)
 	return err
 }
 
-// TeamChain returns the text of the teamlist.Update that the depot holds of a team. Nothing has verified it.
-func (b BuiltIn) TeamChain(ctx context.Context, team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
-	return b.doTeamRequest(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", maxResponseBytes: 16 << 20}, nil, sign)
+// FetchMemberListChain returns the text of the teamlist.Update that the depot holds of a team. Nothing has verified it.
+func (b BuiltIn) FetchMemberListChain(ctx context.Context, team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
+	return b.doSignedTeamRequest(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", maxResponseBytes: 16 << 20}, nil, sign)
 }
 
-func (b BuiltIn) doTeamRequest(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
-	text, err := json.Marshal(TeamRequest{Pin: b.pin, List: string(list)})
+func (b BuiltIn) doSignedTeamRequest(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
+	text, err := json.Marshal(MemberListRequest{DepotPin: b.pin, ListText: string(list)})
 	if err != nil {
 		return nil, err
 	}
@@ -98,20 +98,20 @@ func (b BuiltIn) doTeamRequest(ctx context.Context, r request, list []byte, sign
 		return nil, err
 	}
 
-	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	body, err := json.Marshal(SignedRequest{SignedText: text, Signature: string(signature)})
 	if err != nil {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, sendTeamTimeout)
+	ctx, cancel := context.WithTimeout(ctx, teamRequestTimeout)
 	defer cancel()
 
 	r.bodyParts = [][]byte{body}
 	return b.do(ctx, r)
 }
 
-// FormerKeys returns the fingerprints that the depot refuses because a team has removed them.
-func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) {
+// FormerKeyFingerprints returns the fingerprints that the depot refuses because a team has removed them.
+func (b BuiltIn) FormerKeyFingerprints(ctx context.Context, team string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team, maxResponseBytes: 1 << 20})
@@ -120,11 +120,11 @@ func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) 
 
 // TeamState is what a depot says about a team.
 type TeamState struct {
-	List string `json:"list,omitempty"` // the digest of the list in force, if the depot holds a chain
-	// InSigners has the fingerprints of the team's former keys that are in the depot's file of signers.
-	InSigners []string `json:"in_signers,omitempty"`
-	// TakesSteps is false for an older depot, which needs all lists in one text.
-	TakesSteps bool `json:"takes_steps,omitempty"`
+	ListDigest string `json:"list,omitempty"` // the digest of the list in force, if the depot holds a chain
+	// FormerKeysInSigners has the fingerprints of the team's former keys that are in the depot's file of signers.
+	FormerKeysInSigners []string `json:"in_signers,omitempty"`
+	// AcceptsListSteps is false for an older depot, which needs all lists in one text.
+	AcceptsListSteps bool `json:"takes_steps,omitempty"`
 	// KeepsDirectories is false for an older depot.
 	KeepsDirectories bool `json:"keeps_directories,omitempty"`
 }
@@ -141,7 +141,7 @@ func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, e
 	return state, err
 }
 
-const sendTeamTimeout = 2 * time.Minute // a step of the lists has about 2 MiB
+const teamRequestTimeout = 2 * time.Minute // a step of the lists has about 2 MiB
 
 type builtInReservation struct {
 	client    *Client
@@ -152,7 +152,7 @@ type builtInReservation struct {
 func (r *builtInReservation) Until() time.Time { return r.expiresAt }
 
 func (r *builtInReservation) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.expiresAt}}, nil
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.SlotWriteToken(slot).Reveal(), Until: wire.HashedTime{Time: r.expiresAt}}, nil
 }
 
 func (r *builtInReservation) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

@@ -18,7 +18,7 @@ const (
 	// PathShelves, followed by a ShelfID, lists the names that begin with the parameter "prefix" and follow the parameter
 	// "after" (GET, answered with ShelfPage). Followed by ID/NAME, it returns the object (GET) or removes it (DELETE).
 	PathShelves = "/v1/shelves/"
-	// PathShelfUploads, followed by ID/NAME, works like PathUploads. HeaderUpload has the object's SHA-256, and the
+	// PathShelfUploads, followed by ID/NAME, works like PathUploads. HeaderUploadMAC has the object's SHA-256, and the
 	// parameter "until" has its end in Unix time, if it has one. WithListDigest sets the parameter "list".
 	PathShelfUploads = "/v1/shelf-uploads/"
 )
@@ -61,7 +61,7 @@ func WithListDigest(shelf Shelf, list string) Shelf {
 func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfItem, err error) {
 	query := url.Values{"prefix": {prefix}}
 	for {
-		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), maxResponseBytes: MaxObject})
+		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), maxResponseBytes: MaxObjectBytes})
 		if isNotFound(err) {
 			return nil, ErrShelfUnsupported
 		}
@@ -91,7 +91,7 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 		data, err = s.client.downloadWithHeader(ctx, PathShelves+s.id+"/"+name, header)
 		return err
 	})
-	if errors.Is(err, ErrMissing) { // a depot without shelves answers with the same status
+	if errors.Is(err, ErrObjectNotFound) { // a depot without shelves answers with the same status
 		if _, err := s.List(ctx, name); err != nil {
 			return nil, err
 		}
@@ -106,7 +106,7 @@ func (s builtInShelf) ObjectURL(reservation Reservation, name string) (string, e
 		return "", ErrForeignReservation
 	}
 	path := s.id + "/" + name
-	query := url.Values{"token": {builtIn.signed.tokenForScope(ObjectTokenScope(path)).Reveal()}}
+	query := url.Values{"token": {builtIn.signed.tokenForScope(ShelfObjectTokenScope(path)).Reveal()}}
 	return PathShelves + path + "?" + query.Encode(), CheckShelfName(name)
 }
 
@@ -133,7 +133,7 @@ func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name str
 	}
 
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
-	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
+	w := &SlotWriter{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
 	if len(data) <= maxDirectPutBytes && w.putFromStart(ctx, path, digest, data, defaultIdleTimeout) == nil {
 		return nil
@@ -153,7 +153,7 @@ func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name 
 		return err
 	}
 	header := http.Header{"Authorization": {"Bearer " + token}}
-	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, maxResponseBytes: maxTextBytes})
+	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, maxResponseBytes: maxShortResponseBytes})
 	if isNotFound(err) {
 		return ErrShelfUnsupported
 	}

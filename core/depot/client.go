@@ -60,16 +60,16 @@ func ParseURL(s string) (string, error) {
 }
 
 const (
-	connectTimeout = 10 * time.Second
-	maxTextBytes   = 512 // of a refusal or a signed reservation, in bytes
+	connectTimeout        = 10 * time.Second
+	maxShortResponseBytes = 512 // of a refusal or a signed reservation, in bytes
 )
 
 // Errors that a Client returns.
 var (
-	ErrMissing     = errors.New("not found in the depot")
-	ErrUnreachable = errors.New("cannot reach the depot")
-	ErrPinMismatch = errors.New("its certificate does not match the pin")
-	ErrIdleTimeout = errors.New("timed out waiting for a response")
+	ErrObjectNotFound = errors.New("not found in the depot")
+	ErrUnreachable    = errors.New("cannot reach the depot")
+	ErrPinMismatch    = errors.New("its certificate does not match the pin")
+	ErrIdleTimeout    = errors.New("timed out waiting for a response")
 )
 
 // Kinds of ErrUnreachable.
@@ -105,8 +105,8 @@ func (r *Refusal) Error() string {
 
 // Route says how a computer or a machine reaches a depot.
 type Route struct {
-	Proxy      proxy.Setting
-	ProxyRoots string // see proxy.Setting.ConfigureTransport
+	Proxy         proxy.Setting
+	ProxyRootsPEM string // see proxy.Setting.ConfigureTransport
 	// CurrentProxy, unless it is nil, replaces Proxy. It is called for each connection, so a retry uses a repaired setting.
 	CurrentProxy func() proxy.Setting
 	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
@@ -114,17 +114,17 @@ type Route struct {
 	ClockLag func() time.Duration
 	// PortHistory lets successive clients share what they learn about the network. It can be nil.
 	PortHistory *PortHistory
-	// SaveTraffic skips port 443, unless the last successful connection used it. If another server listens there, each
+	// AvoidPlanePort skips port 443, unless the last successful connection used it. If another server listens there, each
 	// attempt wastes a TLS hello.
-	SaveTraffic bool
+	AvoidPlanePort bool
 }
 
 // Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no URL.
 type Client struct {
 	url, pin        string
 	transport       *http.Transport
-	portDialer      *portDialer // nil if there is only one port to try
-	skipsPlanePort  bool        // see Route.SaveTraffic
+	portDialer      *dualPortDialer // nil if there is only one port to try
+	skipsPlanePort  bool            // see Route.AvoidPlanePort
 	sharesTransport bool
 }
 
@@ -167,12 +167,12 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	}
 
 	history := cmp.Or(route.PortHistory, new(PortHistory))
-	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
-	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
-		return &Client{url: url, pin: pin, transport: route.Proxy.ConfigureTransport(transport, route.ProxyRoots), skipsPlanePort: hasSecondPort}
+	hasSecondPort := Location{URL: url, Pin: pin}.AlsoTriesPlanePort()
+	if !hasSecondPort || (route.AvoidPlanePort && !history.usedPlanePort.Load()) {
+		return &Client{url: url, pin: pin, transport: route.Proxy.ConfigureTransport(transport, route.ProxyRootsPEM), skipsPlanePort: hasSecondPort}
 	}
 
-	ports := &portDialer{dialTCP: route.Proxy.TunnelDialer(transport.DialContext, route.ProxyRoots), config: config, history: history}
+	ports := &dualPortDialer{dialTCP: route.Proxy.TunnelDialer(transport.DialContext, route.ProxyRootsPEM), config: config, history: history}
 	transport.DialTLSContext = ports.dial
 	return &Client{url: url, pin: pin, transport: transport, portDialer: ports}
 }
@@ -181,12 +181,12 @@ func (r Route) throughCurrentProxy(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout+defaultIdleTimeout)
 		defer cancel()
-		return r.CurrentProxy().TunnelDialer(dial, r.ProxyRoots)(ctx, network, address)
+		return r.CurrentProxy().TunnelDialer(dial, r.ProxyRootsPEM)(ctx, network, address)
 	}
 }
 
-// SharedCopy returns a client that uses the same connections, and leaves them open when it is closed.
-func (c *Client) SharedCopy() *Client {
+// CloneSharingTransport returns a client that uses the same connections, and leaves them open when it is closed.
+func (c *Client) CloneSharingTransport() *Client {
 	return &Client{url: c.url, pin: c.pin, transport: c.transport, portDialer: c.portDialer, skipsPlanePort: c.skipsPlanePort, sharesTransport: true}
 }
 
@@ -265,7 +265,7 @@ func (c *Client) doStreaming(ctx context.Context, r request, receive func(*http.
 	defer response.Body.Close()
 
 	if response.StatusCode/100 != 2 {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, maxTextBytes))
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxShortResponseBytes))
 		return &Refusal{response.StatusCode, refusalReason(string(text))}
 	}
 
@@ -295,7 +295,7 @@ func (c *Client) unreachableError(ctx context.Context, err error) error {
 		if refusal, is := err.(proxyError); is && c.skipsPlanePort {
 			err = proxyError{error: refusal.error} // port 443 may be allowed
 		}
-	case c.portDialer != nil && c.portDialer.dualDials.Load() > 0:
+	case c.portDialer != nil && c.portDialer.activeDualDials.Load() > 0:
 		err = fmt.Errorf("%w; port %s was also tried", ErrIdleTimeout, planePort)
 	default:
 		err = ErrIdleTimeout

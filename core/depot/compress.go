@@ -9,7 +9,7 @@ import (
 
 // The bits of the byte that precedes an object's body.
 const (
-	flagLast       = 1
+	flagLastObject = 1
 	flagCompressed = 2 // with DEFLATE (RFC 1951)
 )
 
@@ -30,27 +30,27 @@ func MarkAcceptsCompression(readers []string) []string {
 	return slices.Concat(readers[:1], readers)
 }
 
-// acceptsCompression reverses MarkAcceptsCompression.
-func acceptsCompression(readers []string) (distinct []string, accepts bool) {
+// stripCompressionMark reverses MarkAcceptsCompression.
+func stripCompressionMark(readers []string) (distinct []string, accepts bool) {
 	if len(readers) > 1 && readers[0] == readers[1] {
 		return readers[1:], true
 	}
 	return readers, false
 }
 
-// compress returns the compressed body, or nil if that would save less than a tenth.
-func compress(body []byte, stream string) []byte {
+// compressIfWorthwhile returns the compressed body, or nil if that would save less than a tenth.
+func compressIfWorthwhile(body []byte, stream string) []byte {
 	if len(body) < minCompressBytes {
 		return nil
 	}
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an invalid level
-	if len(body) > 2*sampleCount*sampleSize && deflate(w, sampleOf(body)) == nil {
+	if len(body) > 2*sampleCount*sampleSize && deflateIfSmaller(w, sampleOf(body)) == nil {
 		return nil // compressing all of it would cost the time and the memory for nothing
 	}
 	if stream == StreamFiles { // a person's computer compresses once, and many machines download
 		w, _ = flate.NewWriter(nil, flate.DefaultCompression)
 	}
-	return deflate(w, body)
+	return deflateIfSmaller(w, body)
 }
 
 // sampleOf returns parts from all over a large body.
@@ -62,8 +62,8 @@ func sampleOf(body []byte) []byte {
 	return sample
 }
 
-// deflate is like compress, without its shortcuts.
-func deflate(w *flate.Writer, data []byte) []byte {
+// deflateIfSmaller is like compress, without its shortcuts.
+func deflateIfSmaller(w *flate.Writer, data []byte) []byte {
 	var out bytes.Buffer // a write to it cannot fail
 	w.Reset(&out)
 	w.Write(data)
@@ -76,8 +76,8 @@ func deflate(w *flate.Writer, data []byte) []byte {
 
 // decompress reverses compress. It refuses a body that would not fit into an object.
 func decompress(compressed []byte) ([]byte, error) {
-	body, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(compressed)), MaxObject+1))
-	if err != nil || len(body) > MaxObject {
+	body, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(compressed)), MaxObjectBytes+1))
+	if err != nil || len(body) > MaxObjectBytes {
 		return nil, errDamaged
 	}
 	return body, nil

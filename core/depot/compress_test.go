@@ -7,7 +7,7 @@ import (
 )
 
 func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,17 +38,17 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 }
 
 func FuzzDecompress(f *testing.F) {
-	f.Add(compress(make([]byte, minCompressBytes), StreamOutput))
-	f.Add(compress(make([]byte, MaxObject+1), StreamOutput))
+	f.Add(compressIfWorthwhile(make([]byte, minCompressBytes), StreamOutput))
+	f.Add(compressIfWorthwhile(make([]byte, MaxObjectBytes+1), StreamOutput))
 	f.Fuzz(func(t *testing.T, compressed []byte) {
-		if body, _ := decompress(compressed); len(body) > MaxObject {
+		if body, _ := decompress(compressed); len(body) > MaxObjectBytes {
 			t.Errorf("got %d bytes", len(body))
 		}
 	})
 }
 
 func TestOutputForColleaguesIsNotCompressed(t *testing.T) {
-	if _, accepts := acceptsCompression([]string{"own", "colleague"}); accepts {
+	if _, accepts := stripCompressionMark([]string{"own", "colleague"}); accepts {
 		t.Error("the order asks for compression, which a colleague's released fleet cannot read")
 	}
 }

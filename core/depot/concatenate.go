@@ -6,9 +6,9 @@ import (
 	"runtime/debug"
 )
 
-// Concatenate returns a reader for the bodies of a stream. nextPiece() returns them in sequence. It runs one body ahead of
+// NewReadAheadReader returns a reader for the bodies of a stream. next() returns them in sequence. It runs one body ahead of
 // the reader, so that the network works while the disk does. The caller must close the reader.
-func Concatenate(ctx context.Context, next func(context.Context) (body []byte, last bool, err error)) io.ReadCloser {
+func NewReadAheadReader(ctx context.Context, next func(context.Context) (body []byte, last bool, err error)) io.ReadCloser {
 	ctx, cancel := context.WithCancel(ctx)
 	c := &concatReader{ctx: ctx, cancel: cancel, bodies: make(chan bodyResult)}
 	go c.readAhead(next) // Close waits for this goroutine

@@ -11,7 +11,7 @@ import (
 )
 
 // PathDirectories, followed by a team's ID, returns a DirectoryPage (GET, with the parameters "after" and "invitation") or
-// takes a Deposit (POST). Both need a Pass, which ID/pass returns (POST SignedRequest). ID/invitations/NAME uses up an
+// takes a DirectoryDeposit (POST). Both need a Pass, which ID/pass returns (POST SignedRequest). ID/invitations/NAME uses up an
 // invitation (DELETE).
 const PathDirectories = "/v1/directories/"
 
@@ -22,66 +22,66 @@ const StatusNoTeam = http.StatusGone
 const (
 	MaxDepositBytes   = 40 << 20 // it has room for the largest file
 	MaxDirectoryBytes = 256 << 20
-	// PageBytes is the size at which a page takes no further pack.
-	PageBytes = 4 << 20
+	// DirectoryPageBytes is the size at which a page takes no further pack.
+	DirectoryPageBytes = 4 << 20
 )
 
-// Pack is files of a team's directory that were stored together. The depot keeps the packs in sequence, for ever.
-type Pack struct {
-	// Lists and Additions say who is in the team, and SealedKeys has the team's private keys. They map names to contents.
-	Lists      map[string][]byte `json:"lists,omitempty"`
-	Additions  map[string][]byte `json:"additions,omitempty"`
-	SealedKeys map[string][]byte `json:"halves,omitempty"`
-	// Sealed is such a map of all other files, encrypted for the public age key Key.
-	Sealed []byte `json:"sealed,omitempty"`
-	Key    string `json:"key,omitempty"`
+// DirectoryPack is files of a team's directory that were stored together. The depot keeps the packs in sequence, for ever.
+type DirectoryPack struct {
+	// MemberLists and KeyAdditions say who is in the team, and SealedKeys has the team's private keys. They map names to contents.
+	MemberLists  map[string][]byte `json:"lists,omitempty"`
+	KeyAdditions map[string][]byte `json:"additions,omitempty"`
+	SealedKeys   map[string][]byte `json:"halves,omitempty"`
+	// SealedFiles is such a map of all other files, encrypted for the public age key Key.
+	SealedFiles  []byte `json:"sealed,omitempty"`
+	RecipientKey string `json:"key,omitempty"`
 }
 
-// Envelope has private keys of the team, sealed for an invitation or as a backup. The depot gives it only to one SSH key.
-type Envelope struct {
-	Invitation string    `json:"invitation"` // a result of InvitationName
-	For        string    `json:"for"`        // a fingerprint
-	Until      time.Time `json:"until,omitzero"`
-	Sealed     []byte    `json:"sealed"`
+// KeyEnvelope has private keys of the team, sealed for an invitation or as a backup. The depot gives it only to one SSH key.
+type KeyEnvelope struct {
+	InvitationName string    `json:"invitation"` // a result of InvitationName
+	ForFingerprint string    `json:"for"`        // a fingerprint
+	Until          time.Time `json:"until,omitzero"`
+	SealedTeamKeys []byte    `json:"sealed"`
 }
 
 // InvitationName returns what stands for the public age key of an invitation in a depot.
 func InvitationName(reader string) string { return hmacHex(reader, "invitation") }
 
-// Deposit adds to a directory. The depot takes all of it or answers with a conflict.
-type Deposit struct {
-	// List is the digest of the writer's list. It must be the depot's, or follow it by the lists of the pack. A deposit with
+// DirectoryDeposit adds to a directory. The depot takes all of it or answers with a conflict.
+type DirectoryDeposit struct {
+	// ListDigest is the digest of the writer's list. It must be the depot's, or follow it by the lists of the pack. A deposit with
 	// only additions needs none.
-	List      string     `json:"list,omitempty"`
-	Pack      *Pack      `json:"pack,omitempty"`
-	Envelopes []Envelope `json:"envelopes,omitempty"`
+	ListDigest string         `json:"list,omitempty"`
+	Pack       *DirectoryPack `json:"pack,omitempty"`
+	Envelopes  []KeyEnvelope  `json:"envelopes,omitempty"`
 }
 
 // DirectoryPage is the packs that follow a cursor. Nothing has verified it.
 type DirectoryPage struct {
-	List string `json:"list"`          // the digest of the depot's list
-	Key  string `json:"key,omitempty"` // that list's key for the directory
+	ListDigest   string `json:"list"`          // the digest of the depot's list
+	DirectoryKey string `json:"key,omitempty"` // that list's key for the directory
 
 	Packs  []json.RawMessage `json:"packs,omitempty"`
 	Cursor string            `json:"cursor"`
 	More   bool              `json:"more,omitempty"`
-	// Restarted means that the depot does not know the caller's cursor, and has begun with its first pack.
-	Restarted bool `json:"restarted,omitempty"`
+	// CursorRestarted means that the depot does not know the caller's cursor, and has begun with its first pack.
+	CursorRestarted bool `json:"restarted,omitempty"`
 
-	// Envelope is Envelope.Sealed for the caller's key and invitation.
-	Envelope []byte `json:"envelope,omitempty"`
-	// MayStore is true for a key with all rights. Served then has the invitations that need no envelope under Key.
-	MayStore bool     `json:"may_store,omitempty"`
-	Served   []string `json:"served,omitempty"`
+	// SealedEnvelope is Envelope.SealedTeamKeys for the caller's key and invitation.
+	SealedEnvelope []byte `json:"envelope,omitempty"`
+	// CallerMayStore is true for a key with all rights. Served then has the invitations that need no envelope under Key.
+	CallerMayStore    bool     `json:"may_store,omitempty"`
+	ServedInvitations []string `json:"served,omitempty"`
 }
 
 // ErrDirectoriesUnsupported means that the built-in depot does not know PathDirectories.
 var ErrDirectoriesUnsupported = errors.New("depotd is too old to store a team directory; update the fleet-plane package on its host")
 
-// ReadDirectory returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
-func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
+// ReadDirectoryPage returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
+func (b BuiltIn) ReadDirectoryPage(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
-	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), maxResponseBytes: MaxDepositBytes + 2*PageBytes, idleTimeout: ReserveTimeout}
+	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), maxResponseBytes: MaxDepositBytes + 2*DirectoryPageBytes, idleTimeout: ReserveTimeout}
 	text, err := b.Pass.do(ctx, b.Client, r)
 	switch {
 	case isNotFound(err):
@@ -93,18 +93,18 @@ func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (p
 }
 
 // AddToDirectory stores a deposit in the directory of b.Pass.
-func (b BuiltIn) AddToDirectory(ctx context.Context, deposit Deposit) error {
+func (b BuiltIn) AddToDirectory(ctx context.Context, deposit DirectoryDeposit) error {
 	body, err := json.Marshal(deposit)
 	if err != nil {
 		return err
 	}
-	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
+	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
 	return err
 }
 
 // ConsumeInvitation makes the depot drop the envelopes of an invitation, and take no further ones. It can be repeated.
 func (b BuiltIn) ConsumeInvitation(ctx context.Context, name string) error {
-	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, maxResponseBytes: maxTextBytes})
+	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, maxResponseBytes: maxShortResponseBytes})
 	return err
 }
 
@@ -121,7 +121,7 @@ func (b BuiltIn) AdministeredTeams(ctx context.Context, sign func(message []byte
 	if err != nil {
 		return nil, err
 	}
-	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes, idleTimeout: ReserveTimeout})
+	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes, idleTimeout: ReserveTimeout})
 	if isNotFound(err) {
 		return nil, ErrOwnTeamsUnsupported
 	}

@@ -4,7 +4,7 @@
 // # Format
 //
 // Each order has a Slot on each of its machines. A slot holds streams, and a stream is a sequence of objects that are
-// numbered from 0. The name of an object is SLOT/STREAM.NUMBER. It has at most MaxObject bytes:
+// numbered from 0. The name of an object is SLOT/STREAM.NUMBER. It has at most MaxObjectBytes bytes:
 //
 //	object = sealed || HMAC-SHA256(the slot's key, name || 0 || sealed)
 //	sealed = age(flags || body), for the order's readers; the byte "flags" marks the last object and a compressed body
@@ -12,11 +12,11 @@
 // This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
 // of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
 // also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
-// The stream StreamOutput has bodies of the type Part, and StreamFetched has the pieces of an archive.
+// The stream StreamOutput has bodies of the type OutputPart, and StreamFetched has the pieces of an archive.
 //
 // The files of a batch are uploaded once, to a slot with a random secret, and are encrypted for a key of their own. The
 // orders contain both. A machine gets them through URLs, which the stream StreamIndex lists. For a release, the index can
-// also name a patch (see Offer).
+// also name a patch (see ArchiveOffer).
 //
 // What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.
 //

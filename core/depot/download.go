@@ -15,20 +15,20 @@ import (
 // TextUploadInProgress is the text with which the built-in depot refuses an object whose upload makes progress.
 const TextUploadInProgress = "the object is still being uploaded"
 
-// ErrUploadInProgress is the kind of ErrMissing for an object whose upload makes progress.
-var ErrUploadInProgress = fmt.Errorf("%w yet", ErrMissing)
+// ErrUploadInProgress is the kind of ErrObjectNotFound for an object whose upload makes progress.
+var ErrUploadInProgress = fmt.Errorf("%w yet", ErrObjectNotFound)
 
 // partialDownload is the beginning of an object that is being downloaded.
 type partialDownload struct {
 	requestHeader http.Header // of each request; can be nil
 	data          bytes.Buffer
 	peakLength    int // the greatest length that data has had
-	// file has a copy of data, and grown is called when data has become longer. Both can be nil.
-	file       *os.File
+	// mirrorFile has a copy of data, and onProgress is called when data has become longer. Both can be nil.
+	mirrorFile *os.File
 	onProgress func()
 }
 
-// Download returns the bytes behind a URL (see Reservation.ObjectURL), which are not verified yet, or ErrMissing. Once bytes
+// Download returns the bytes behind a URL (see Reservation.ObjectURL), which are not verified yet, or ErrObjectNotFound. Once bytes
 // have arrived, it continues after a lost connection.
 func (c *Client) Download(ctx context.Context, objectURL string) ([]byte, error) {
 	return c.downloadWithHeader(ctx, objectURL, nil)
@@ -71,9 +71,9 @@ func (c *Client) resumeDownload(ctx context.Context, objectURL string, a *partia
 	case isNotFound(err) && refusal.Text == TextUploadInProgress:
 		return ErrUploadInProgress
 	case isNotFound(err):
-		return ErrMissing
+		return ErrObjectNotFound
 	case err != nil && a.peakLength > before:
-		return progressError{err}
+		return partialProgressError{err}
 	}
 
 	return err
@@ -88,7 +88,7 @@ func (a *partialDownload) readResponse(response *http.Response) (connErr, diskEr
 		}
 	}
 
-	remaining := int64(MaxObject - a.data.Len())
+	remaining := int64(MaxObjectBytes - a.data.Len())
 	a.data.Grow(int(min(max(response.ContentLength, 0), remaining)))
 	body := io.LimitReader(response.Body, remaining)
 
@@ -105,8 +105,8 @@ func (a *partialDownload) readResponse(response *http.Response) (connErr, diskEr
 }
 
 func (a *partialDownload) appendBytes(p []byte) error {
-	if a.file != nil {
-		if _, err := a.file.WriteAt(p, int64(a.data.Len())); err != nil {
+	if a.mirrorFile != nil {
+		if _, err := a.mirrorFile.WriteAt(p, int64(a.data.Len())); err != nil {
 			return err
 		}
 	}
@@ -124,8 +124,8 @@ func (a *partialDownload) appendBytes(p []byte) error {
 
 func (a *partialDownload) reset() error {
 	a.data.Reset()
-	if a.file == nil {
+	if a.mirrorFile == nil {
 		return nil
 	}
-	return a.file.Truncate(0)
+	return a.mirrorFile.Truncate(0)
 }

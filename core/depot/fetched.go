@@ -9,41 +9,41 @@ import (
 )
 
 // PathFetched is like PathRooms (POST), but works when the depot is full. Followed by a slash and a slot's name, it
-// deletes that slot's stream StreamFetched (DELETE, with the token for DeleteTokenScope the slot), and returns the freed bytes.
+// deletes that slot's stream StreamFetched (DELETE, with the token for the slot's DeleteTokenScope), and returns the freed bytes.
 const PathFetched = "/v1/fetched"
 
 // StatusFreed is the response to reading or writing fetched files that a user has freed. Machines do not retry after it.
 const StatusFreed = http.StatusGone
 
-// removeTimeout allows for deleting FilesLimit bytes from a slow disk.
+// removeTimeout allows for deleting MaxStoredArchiveBytes bytes from a slow disk.
 const removeTimeout = time.Minute
 
 // ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
 var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
 
-// FetchedRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
-type FetchedRemover struct {
+// FetchedFilesRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
+type FetchedFilesRemover struct {
 	client      *Client
 	reservation SignedReservation
 }
 
-// NewFetchedRemover asks for the right to delete fetched files until need.Until. It needs one signature.
-func (b BuiltIn) NewFetchedRemover(ctx context.Context, need ReserveOptions) (FetchedRemover, error) {
+// NewFetchedFilesRemover asks for the right to delete fetched files until need.Until. It needs one signature.
+func (b BuiltIn) NewFetchedFilesRemover(ctx context.Context, need ReserveOptions) (FetchedFilesRemover, error) {
 	need.SlotLimitBytes = 1 // too little for any object
 	reservation, err := b.requestReservation(ctx, PathFetched, need)
 	if isNotFound(err) {
 		err = ErrCannotFreeFetched
 	}
-	return FetchedRemover{b.Client, reservation}, err
+	return FetchedFilesRemover{b.Client, reservation}, err
 }
 
 // Remove deletes a slot's fetched files, and keeps its output. It is safe to repeat.
-func (r FetchedRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64, err error) {
+func (r FetchedFilesRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 
 	header := http.Header{"Authorization": {"Bearer " + r.reservation.tokenForScope(DeleteTokenScope(slot.name)).Reveal()}}
-	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, maxResponseBytes: maxTextBytes})
+	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return 0, err
 	}

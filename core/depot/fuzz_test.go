@@ -14,18 +14,18 @@ import (
 )
 
 func FuzzParsePart(f *testing.F) {
-	part := Part{Offset: 300}
+	part := OutputPart{Offset: 300}
 	part.Add(false, []byte("out"))
 	part.Add(true, []byte("err"))
 	f.Add(part.Encode())
 	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 
 	f.Fuzz(func(t *testing.T, body []byte) {
-		part, err := ParsePart(body)
+		part, err := ParseOutputPart(body)
 		if err != nil {
 			return
 		}
-		if again, err := ParsePart(part.Encode()); err != nil || !reflect.DeepEqual(again, part) {
+		if again, err := ParseOutputPart(part.Encode()); err != nil || !reflect.DeepEqual(again, part) {
 			t.Errorf("%v became %v, %v", part, again, err)
 		}
 	})
@@ -34,7 +34,7 @@ func FuzzParsePart(f *testing.F) {
 func FuzzCheckToken(f *testing.F) {
 	key := secret.FromString("the depot's secret")
 	slot := SlotOf("audience", "machine", "order", time.Unix(1, 0))
-	valid := signReservation(key, "100,200,SHA256:x,NONCE").Token(slot).Reveal()
+	valid := signReservation(key, "100,200,SHA256:x,NONCE").SlotWriteToken(slot).Reveal()
 	f.Add(valid)
 	f.Add("9" + valid)
 	f.Add(signReservation(key, "100,200,SHA256:x,NONCE").Secret().Reveal())

@@ -15,8 +15,8 @@ const defaultIdleTimeout = 30 * time.Second
 // activityConn records when it has last carried a byte. It is below TLS, because a slow connection needs long for a record.
 type activityConn struct {
 	net.Conn
-	openedAt     time.Time
-	lastActivity atomic.Int64 // the time.Duration since opened
+	openedAt           time.Time
+	lastActivityOffset atomic.Int64 // the time.Duration since openedAt
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
@@ -36,13 +36,13 @@ func (c *activityConn) Write(p []byte) (int, error) { return c.recordActivity(c.
 
 func (c *activityConn) recordActivity(n int, err error) (int, error) {
 	if n > 0 {
-		c.lastActivity.Store(int64(time.Since(c.openedAt)))
+		c.lastActivityOffset.Store(int64(time.Since(c.openedAt)))
 	}
 	return n, err
 }
 
 func (c *activityConn) idleTime() time.Duration {
-	return time.Since(c.openedAt) - time.Duration(c.lastActivity.Load())
+	return time.Since(c.openedAt) - time.Duration(c.lastActivityOffset.Load())
 }
 
 // unwrapActivityConn returns the activityConn below all layers of TLS, or nil.

@@ -125,7 +125,7 @@ func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := make([]byte, 1<<20)
 		var puts atomic.Int32
-		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+		w := NewSlotWriter(&wire.DepotGrant{Token: "token"}, Route{})
 
 		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
 			if !strings.HasPrefix(r.URL.Path, PathObjects) {
@@ -155,7 +155,7 @@ func TestUploadContinuesAfterHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		var has atomic.Int64
-		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+		w := NewSlotWriter(&wire.DepotGrant{Token: "token"}, Route{})
 
 		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet {

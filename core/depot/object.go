@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// MaxObject is the maximum size of an object, in bytes.
-	MaxObject = 8 << 20
+	// MaxObjectBytes is the maximum size of an object, in bytes.
+	MaxObjectBytes = 8 << 20
 	// minQuotaCost is what an object costs at least, in bytes. It limits the number of objects in a slot.
 	minQuotaCost = 4 << 10
 )
@@ -31,16 +31,16 @@ func QuotaCost(size int64) int64 { return max(size, minQuotaCost) }
 
 // Slot holds the objects of one order of one machine.
 type Slot struct {
-	name string
-	key  secret.Text
+	name   string
+	macKey secret.Text
 }
 
 // SlotOf returns the slot of an order. The arguments are the fields of wire.Order.
 func SlotOf(audience, machine, order string, expiresAt time.Time) Slot {
 	expires := strconv.FormatInt(expiresAt.Unix(), 10)
 	return Slot{
-		name: hmacHex(audience, "depot name", machine, order, expires),
-		key:  secret.FromString(hmacHex(audience, "depot key", machine, order, expires)),
+		name:   hmacHex(audience, "depot name", machine, order, expires),
+		macKey: secret.FromString(hmacHex(audience, "depot key", machine, order, expires)),
 	}
 }
 
@@ -56,16 +56,18 @@ func hmacHex(key string, words ...string) string {
 
 // Object identifies one object of a stream.
 type Object struct {
-	Slot   Slot
-	Stream string // lower-case letters
-	Number int
+	Slot           Slot
+	Stream         string // lower-case letters
+	SequenceNumber int
 }
 
 // Name returns the name under which a depot stores the object.
-func (o Object) Name() string { return fmt.Sprintf("%s/%s.%d", o.Slot.name, o.Stream, o.Number) }
+func (o Object) Name() string {
+	return fmt.Sprintf("%s/%s.%d", o.Slot.name, o.Stream, o.SequenceNumber)
+}
 
 func (o Object) mac(sealed []byte) []byte {
-	h := hmac.New(sha256.New, []byte(o.Slot.key.Reveal()))
+	h := hmac.New(sha256.New, []byte(o.Slot.macKey.Reveal()))
 	io.WriteString(h, o.Name()+"\x00")
 	h.Write(sealed)
 	return h.Sum(nil)
@@ -73,12 +75,12 @@ func (o Object) mac(sealed []byte) []byte {
 
 // Seal returns the object's bytes. The readers are public age keys (see MarkAcceptsCompression). "last" ends the stream.
 func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
-	return o.SealSigned(Signer{}, readers, body, last)
+	return o.SealSigned(MachineSigner{}, readers, body, last)
 }
 
 // SealSigned is like Seal, and adds a machine's signature.
-func (o Object) SealSigned(by Signer, readers []string, body []byte, last bool) ([]byte, error) {
-	readers, mayCompress := acceptsCompression(readers)
+func (o Object) SealSigned(by MachineSigner, readers []string, body []byte, last bool) ([]byte, error) {
+	readers, mayCompress := stripCompressionMark(readers)
 	recipients, err := recipientsOf(readers)
 	if err != nil {
 		return nil, err
@@ -86,11 +88,11 @@ func (o Object) SealSigned(by Signer, readers []string, body []byte, last bool) 
 
 	flag := []byte{0}
 	if last {
-		flag[0] = flagLast
+		flag[0] = flagLastObject
 	}
 
 	if mayCompress {
-		if compressed := compress(body, o.Stream); compressed != nil {
+		if compressed := compressIfWorthwhile(body, o.Stream); compressed != nil {
 			flag[0] |= flagCompressed
 			body = compressed
 		}
@@ -136,24 +138,24 @@ func recipientsOf(readers []string) ([]age.Recipient, error) {
 
 // Errors that Object.Open returns.
 var (
-	ErrForged    = errors.New("the depot returned data that the machine did not write for this order")
-	ErrNotReader = errors.New("it is encrypted for another workstation")
-	errDamaged   = errors.New("the machine wrote an object that fleet cannot read")
+	ErrForged       = errors.New("the depot returned data that the machine did not write for this order")
+	ErrNotRecipient = errors.New("it is encrypted for another workstation")
+	errDamaged      = errors.New("the machine wrote an object that fleet cannot read")
 )
 
 // HasValidMAC reports whether the bytes were sealed for this object.
 func (o Object) HasValidMAC(data []byte) bool {
 	end := len(data) - sha256.Size
-	return end >= 0 && len(data) <= MaxObject && hmac.Equal(data[end:], o.mac(data[:end]))
+	return end >= 0 && len(data) <= MaxObjectBytes && hmac.Equal(data[end:], o.mac(data[:end]))
 }
 
 // Open verifies and decrypts the object's bytes.
-func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) {
+func (o Object) Open(key *AgeKey, data []byte) (body []byte, last bool, err error) {
 	return o.OpenSigned(ExpectedSigner{}, key, data)
 }
 
 // OpenSigned is like Open, and also verifies a machine's signature.
-func (o Object) OpenSigned(from ExpectedSigner, key *Key, data []byte) (body []byte, last bool, err error) {
+func (o Object) OpenSigned(from ExpectedSigner, key *AgeKey, data []byte) (body []byte, last bool, err error) {
 	if !o.HasValidMAC(data) {
 		return nil, false, ErrForged
 	}
@@ -161,7 +163,7 @@ func (o Object) OpenSigned(from ExpectedSigner, key *Key, data []byte) (body []b
 	reader := &signatureCapture{Identity: key}
 	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), reader)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, false, ErrNotReader
+		return nil, false, ErrNotRecipient
 	}
 	if err != nil {
 		return nil, false, errDamaged
@@ -172,7 +174,7 @@ func (o Object) OpenSigned(from ExpectedSigner, key *Key, data []byte) (body []b
 	_, err = opened.ReadFrom(r)
 
 	plain := opened.Bytes()
-	if err != nil || len(plain) == 0 || plain[0] > flagLast|flagCompressed {
+	if err != nil || len(plain) == 0 || plain[0] > flagLastObject|flagCompressed {
 		return nil, false, errDamaged
 	}
 
@@ -184,45 +186,47 @@ func (o Object) OpenSigned(from ExpectedSigner, key *Key, data []byte) (body []b
 		body, err = decompress(body)
 	}
 
-	return body, plain[0]&flagLast != 0, err
+	return body, plain[0]&flagLastObject != 0, err
 }
 
-// Key is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.
-type Key struct {
+// AgeKey is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.
+type AgeKey struct {
 	identity  *age.X25519Identity
-	fallbacks []*Key // see WithFallbacks
+	fallbacks []*AgeKey // see WithFallbacks
 }
 
-// NewKey generates a key.
-func NewKey() (*Key, error) {
+// NewAgeKey generates a key.
+func NewAgeKey() (*AgeKey, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a key for the depot: %w", err)
 	}
-	return &Key{identity: identity}, nil
+	return &AgeKey{identity: identity}, nil
 }
 
-// ParseKey parses the result of Key.Secret.
-func ParseKey(s secret.Text) (*Key, error) {
+// ParseAgeKey parses the result of AgeKey.Secret.
+func ParseAgeKey(s secret.Text) (*AgeKey, error) {
 	identity, err := age.ParseX25519Identity(s.Reveal())
 	if err != nil {
 		return nil, errors.New("it is not an age key") // the text of err might contain the key
 	}
-	return &Key{identity: identity}, nil
+	return &AgeKey{identity: identity}, nil
 }
 
 // Secret returns the private key, for storage in a private file.
-func (k *Key) Secret() secret.Text { return secret.FromString(k.identity.String()) }
+func (k *AgeKey) Secret() secret.Text { return secret.FromString(k.identity.String()) }
 
 // PublicKey returns the public key, for wire.OrderDepot.Readers.
-func (k *Key) PublicKey() string { return k.identity.Recipient().String() }
+func (k *AgeKey) PublicKey() string { return k.identity.Recipient().String() }
 
 // WithFallbacks returns a key that also opens what is sealed for the others.
-func (k *Key) WithFallbacks(others []*Key) *Key { return &Key{identity: k.identity, fallbacks: others} }
+func (k *AgeKey) WithFallbacks(others []*AgeKey) *AgeKey {
+	return &AgeKey{identity: k.identity, fallbacks: others}
+}
 
 // Unwrap implements age.Identity.
-func (k *Key) Unwrap(stanzas []*age.Stanza) (fileKey []byte, err error) {
+func (k *AgeKey) Unwrap(stanzas []*age.Stanza) (fileKey []byte, err error) {
 	fileKey, err = k.identity.Unwrap(stanzas)
 	for i := len(k.fallbacks) - 1; i >= 0 && errors.Is(err, age.ErrIncorrectIdentity); i-- {
 		fileKey, err = k.fallbacks[i].Unwrap(stanzas)

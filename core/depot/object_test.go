@@ -12,7 +12,7 @@ import (
 )
 
 func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 
 func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
 	for content, want := range map[string]error{"signed": nil, "other": ErrWrongFiles} {
-		files := &ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, MACs: []string{"mac"}}
+		files := &ShelfArchive{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, ObjectMACs: []string{"mac"}}
 		r := &pieceReader{archive: files, archiveHash: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
 		if _, err := io.ReadAll(r); !errors.Is(err, want) {
 			t.Errorf("%s content: got %v, want %v", content, err, want)
@@ -54,7 +54,7 @@ func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
 }
 
 func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 			t.Errorf("index: got %v, want %v", err, want)
 		}
 
-		received, err := c.DownloadArchive(t.Context(), &Offer{Files: files, Lines: macHex(piece) + " /piece\n"}, t.TempDir(), ignore)
+		received, err := c.DownloadArchive(t.Context(), &ArchiveOffer{Files: files, ObjectLines: trailingMACHex(piece) + " /piece\n"}, t.TempDir(), ignore)
 		if err == nil {
 			io.Copy(io.Discard, received)
 			received.Close()

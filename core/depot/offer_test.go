@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-var offerWithPatch = Offer{Lines: "mac /files.0?token=t\n", Patch: &Offer{Lines: "mac /patch-0\n", Base: "digest"}}
+var offerWithPatch = ArchiveOffer{ObjectLines: "mac /files.0?token=t\n", NextPatch: &ArchiveOffer{ObjectLines: "mac /patch-0\n", BaseSHA256: "digest"}}
 
 func TestReleasedAgentsRequestSameURLWithPatch(t *testing.T) {
 	_, objectURL, _ := strings.Cut(strings.TrimSuffix(string(offerWithPatch.encodeIndex()), "\n"), " ")
@@ -23,7 +23,7 @@ func FuzzParseIndex(f *testing.F) {
 	f.Add([]byte("mac /files.0#patch=damaged\n"))
 	f.Fuzz(func(t *testing.T, index []byte) {
 		offer := parseIndex(wire.OrderFiles{}, index)
-		if again := parseIndex(wire.OrderFiles{}, offer.encodeIndex()); offer.Patch != nil && *again.Patch != *offer.Patch {
+		if again := parseIndex(wire.OrderFiles{}, offer.encodeIndex()); offer.NextPatch != nil && *again.NextPatch != *offer.NextPatch {
 			t.Error("the patch has changed")
 		}
 	})

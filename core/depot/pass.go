@@ -17,7 +17,7 @@ const PassLifetime = 30 * 24 * time.Hour
 
 // PassRequest is the text that a key signs, in wire.NamespacePass, to get a pass.
 type PassRequest struct {
-	Pin      string    `json:"pin"` // of the depot
+	DepotPin string    `json:"pin"` // of the depot
 	Team     string    `json:"team"`
 	SignedAt time.Time `json:"signed_at"`
 }
@@ -30,22 +30,22 @@ type Pass struct {
 	// Sign signs in wire.NamespacePass, and SaveToken stores a new token. Each is called at most once.
 	Sign      func(message []byte) ([]byte, error)
 	SaveToken func(secret.Text) error
-	// RenewsFirst gets a new pass without waiting for the depot to ask for one, which saves a round trip.
-	RenewsFirst bool
+	// RenewsBeforeUse gets a new pass without waiting for the depot to ask for one, which saves a round trip.
+	RenewsBeforeUse bool
 
-	mu       sync.Mutex
-	renewed  bool
-	renewErr error // of the renewal
+	mu               sync.Mutex
+	renewalAttempted bool
+	renewErr         error // of the renewal
 }
 
 // PassTokenScope returns what stands for the name of a slot in a team's pass.
 func PassTokenScope(team string) string { return "pass " + team }
 
-// ObjectTokenScope returns the same for the URL of one object. The path is a ShelfID, a slash and the name.
-func ObjectTokenScope(path string) string { return "link " + path }
+// ShelfObjectTokenScope returns the same for the URL of one object. The path is a ShelfID, a slash and the name.
+func ShelfObjectTokenScope(path string) string { return "link " + path }
 
-// PassFor is called by the depot. It returns the token of a pass.
-func (r SignedReservation) PassFor(team string) secret.Text {
+// PassToken is called by the depot. It returns the token of a pass.
+func (r SignedReservation) PassToken(team string) secret.Text {
 	return r.tokenForScope(PassTokenScope(team))
 }
 
@@ -61,7 +61,7 @@ func (p *Pass) withAuthHeader(ctx context.Context, c *Client, send func(http.Hea
 		return send(nil)
 	}
 
-	if !p.RenewsFirst {
+	if !p.RenewsBeforeUse {
 		if err := send(p.authHeader()); !HasStatus(err, http.StatusUnauthorized) {
 			return err
 		}
@@ -77,15 +77,15 @@ func (p *Pass) withAuthHeader(ctx context.Context, c *Client, send func(http.Hea
 func (p *Pass) renewOnce(ctx context.Context, c *Client) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.renewed {
-		p.renewed = true
+	if !p.renewalAttempted {
+		p.renewalAttempted = true
 		p.renewErr = p.renew(ctx, c)
 	}
 	return p.renewErr
 }
 
 func (c *Client) signPassRequest(team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
-	text, err := json.Marshal(PassRequest{Pin: c.pin, Team: team, SignedAt: time.Now().UTC()})
+	text, err := json.Marshal(PassRequest{DepotPin: c.pin, Team: team, SignedAt: time.Now().UTC()})
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (c *Client) signPassRequest(team string, sign func(message []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	return json.Marshal(SignedRequest{SignedText: text, Signature: string(signature)})
 }
 
 func (p *Pass) renew(ctx context.Context, c *Client) error {
@@ -102,7 +102,7 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 		return err
 	}
 
-	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes})
+	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes})
 	if err != nil {
 		return err
 	}

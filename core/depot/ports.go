@@ -39,17 +39,17 @@ var errNotDepotd = errors.New("the server there is not depotd")
 // PortHistory remembers the last successful connection to a depot, so that the next one neither waits for a blocked port nor
 // mistakes a slow link for one. The zero value is ready, and is safe for concurrent use.
 type PortHistory struct {
-	usedPlanePort   atomic.Bool
-	lastConnectTime atomic.Int64 // a time.Duration, including the TLS handshake
+	usedPlanePort       atomic.Bool
+	lastConnectDuration atomic.Int64 // a time.Duration, including the TLS handshake
 }
 
 // stepTimeout returns how long to wait for a step that takes at most "usual" on a fast link.
 func (h *PortHistory) stepTimeout(usual time.Duration) time.Duration {
-	return min(max(usual, 2*time.Duration(h.lastConnectTime.Load())), connectTimeout)
+	return min(max(usual, 2*time.Duration(h.lastConnectDuration.Load())), connectTimeout)
 }
 
-// HasSecondPort reports whether clients also try port 443. On loopback they do not, because no firewall is in the way.
-func (l Location) HasSecondPort() bool {
+// AlsoTriesPlanePort reports whether clients also try port 443. On loopback they do not, because no firewall is in the way.
+func (l Location) AlsoTriesPlanePort() bool {
 	u, err := url.Parse(l.URL)
 	if err != nil || l.Pin == "" || u.Port() == "" || u.Port() == planePort {
 		return false
@@ -63,20 +63,20 @@ type bothPortsError struct{ ownPortErr, planePortErr error }
 
 func (e *bothPortsError) Error() string { return e.ownPortErr.Error() }
 
-// portDialer opens TLS connections on whichever port works.
-type portDialer struct {
-	dialTCP   dialFunc
-	config    *tls.Config
-	history   *PortHistory
-	dualDials atomic.Int32 // the number of unfinished dials that have tried both ports
+// dualPortDialer opens TLS connections on whichever port works.
+type dualPortDialer struct {
+	dialTCP         dialFunc
+	config          *tls.Config
+	history         *PortHistory
+	activeDualDials atomic.Int32 // the number of unfinished dials that have tried both ports
 }
 
 // portAttempt is the attempt to connect to one port.
 type portAttempt struct {
-	address  string
-	viaPlane bool
-	openedAt atomic.Pointer[time.Time] // when the port accepted the connection
-	failed   chan struct{}
+	address     string
+	isPlanePort bool
+	tcpOpenedAt atomic.Pointer[time.Time] // when the port accepted the connection
+	failed      chan struct{}
 
 	// The result, which is valid once the attempt has ended.
 	conn    net.Conn
@@ -85,14 +85,14 @@ type portAttempt struct {
 }
 
 // dial is an http.Transport.DialTLSContext.
-func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, error) {
+func (d *dualPortDialer) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
 
 	own := &portAttempt{address: address, failed: make(chan struct{})}
-	plane := &portAttempt{address: net.JoinHostPort(host, planePort), viaPlane: true, failed: make(chan struct{})}
+	plane := &portAttempt{address: net.JoinHostPort(host, planePort), isPlanePort: true, failed: make(chan struct{})}
 	winner := d.race(ctx, own, plane)
 	if winner == nil {
 		return nil, &bothPortsError{own.err, plane.err}
@@ -105,12 +105,12 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 	}
 
 	d.history.usedPlanePort.Store(winner == plane)
-	d.history.lastConnectTime.Store(int64(winner.elapsed))
+	d.history.lastConnectDuration.Store(int64(winner.elapsed))
 	return winner.conn, nil
 }
 
 // race returns the first attempt that succeeds, or nil. Neither attempt is still running when it returns.
-func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAttempt {
+func (d *dualPortDialer) race(ctx context.Context, own, plane *portAttempt) *portAttempt {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout+defaultIdleTimeout)
@@ -131,7 +131,7 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 
 	start(first, second)
 	result := awaitAttempt(ended, d.history.stepTimeout(portHeadStart))
-	if result == nil && first.openedAt.Load() != nil {
+	if result == nil && first.tcpOpenedAt.Load() != nil {
 		result = awaitAttempt(ended, d.history.stepTimeout(handshakeHeadStart))
 	}
 	if result != nil && result.err == nil {
@@ -139,8 +139,8 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	}
 
 	start(second, first)
-	d.dualDials.Add(1)
-	defer d.dualDials.Add(-1)
+	d.activeDualDials.Add(1)
+	defer d.activeDualDials.Add(-1)
 
 	if result == nil {
 		result = <-ended
@@ -151,8 +151,8 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	if result == own && errors.Is(own.err, syscall.ECONNREFUSED) {
 		timeout := d.history.stepTimeout(timeoutAfterRefusal)
 		giveUp := time.AfterFunc(timeout, func() {
-			if plane.openedAt.Load() == nil {
-				d.history.lastConnectTime.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
+			if plane.tcpOpenedAt.Load() == nil {
+				d.history.lastConnectDuration.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
 				cancel()
 			}
 		})
@@ -177,7 +177,7 @@ func awaitAttempt(ended <-chan *portAttempt, limit time.Duration) *portAttempt {
 
 // connect performs an attempt. A handshake costs kilobytes, so if the rival has begun one, connect waits until that
 // one fails or stalls.
-func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
+func (d *dualPortDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	began := time.Now()
 	raw, err := d.dialTCP(ctx, "tcp", a.address)
 	if err != nil {
@@ -185,8 +185,8 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	}
 
 	opening := time.Since(began)
-	rivalOpened := rival.openedAt.Load()
-	a.openedAt.Store(new(time.Now()))
+	rivalOpened := rival.tcpOpenedAt.Load()
+	a.tcpOpenedAt.Store(new(time.Now()))
 	if rivalOpened != nil {
 		select {
 		case <-rival.failed:
@@ -207,10 +207,10 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	return nil
 }
 
-func (d *portDialer) handshake(ctx context.Context, raw net.Conn, a *portAttempt) (net.Conn, error) {
+func (d *dualPortDialer) handshake(ctx context.Context, raw net.Conn, a *portAttempt) (net.Conn, error) {
 	config := d.config.Clone()
 	config.ServerName, _, _ = net.SplitHostPort(a.address)
-	if a.viaPlane { // without HTTP in the list, a web server or an older plane rejects the hello instead of sending its certificates
+	if a.isPlanePort { // without HTTP in the list, a web server or an older plane rejects the hello instead of sending its certificates
 		config.NextProtos = []string{alpn.Depot}
 	}
 
@@ -220,7 +220,7 @@ func (d *portDialer) handshake(ctx context.Context, raw net.Conn, a *portAttempt
 	}
 
 	// A pinned bucket may share its certificate with a website on port 443.
-	if a.viaPlane && conn.ConnectionState().PeerCertificates[0].Subject.CommonName != CertificateName {
+	if a.isPlanePort && conn.ConnectionState().PeerCertificates[0].Subject.CommonName != CertificateName {
 		return nil, errNotDepotd
 	}
 

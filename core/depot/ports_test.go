@@ -159,7 +159,7 @@ func TestSavingTrafficSkipsPlanePortUntilItHasWorked(t *testing.T) { // R45
 		h := newTwoPorts(t, "refuses", "works", CertificateName)
 		history := new(PortHistory)
 		for i, step := range []struct{ saveTraffic, works bool }{{true, false}, {false, true}, {true, true}} {
-			_, err := h.ask(t, Route{PortHistory: history, SaveTraffic: step.saveTraffic}, h.dial)
+			_, err := h.ask(t, Route{PortHistory: history, AvoidPlanePort: step.saveTraffic}, h.dial)
 			if sentHello := h.handshakes.Swap(0) > 0; (err == nil) != step.works || sentHello != step.works {
 				t.Errorf("step %d %+v: got %v, and sent a hello: %t", i, step, err, sentHello)
 			}
@@ -243,7 +243,7 @@ func TestBothPortsGoThroughProxy(t *testing.T) {
 			if _, err := h.ask(t, route, serveOnPipes(t, nil, h.connect).dial); (err == nil) != c.works || ProxyForbids(err) != c.forbids {
 				t.Errorf("%+v: got %v", c, err)
 			}
-			route.SaveTraffic = true
+			route.AvoidPlanePort = true
 			if _, err := h.ask(t, route, serveOnPipes(t, nil, h.connect).dial); err == nil || ProxyForbids(err) {
 				t.Errorf("%+v: one port is no proof against the proxy, got %v", c, err)
 			}
@@ -253,7 +253,7 @@ func TestBothPortsGoThroughProxy(t *testing.T) {
 
 func TestHasSecondPort(t *testing.T) {
 	for host, want := range map[string]bool{"a:8444": true, "192.0.2.1:9000": true, "a": false, "a:443": false, "localhost:8444": false, "[::1]:8444": false} {
-		if got := (Location{URL: "https://" + host, Pin: "pin"}).HasSecondPort(); got != want {
+		if got := (Location{URL: "https://" + host, Pin: "pin"}).AlsoTriesPlanePort(); got != want {
 			t.Errorf("%s: got %t", host, got)
 		}
 	}

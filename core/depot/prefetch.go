@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// maxPrefetched is how many objects are downloaded at once.
-	maxPrefetched = 4
+	// maxParallelPrefetches is how many objects are downloaded at once.
+	maxParallelPrefetches = 4
 	// minPrefetchRate is the throughput, in bytes per second, from which round trips leave a link noticeably idle. A slower link
 	// gains nothing from more connections.
 	minPrefetchRate = 4 << 20
-	// minRateSample is how many bytes must have arrived before the throughput counts. A traffic shaper lets a short burst through.
-	minRateSample = 512 << 10
+	// minRateSampleBytes is how many bytes must have arrived before the throughput counts. A traffic shaper lets a short burst through.
+	minRateSampleBytes = 512 << 10
 	// prefetchTimeout is twice the time that all concurrent downloads take at minPrefetchRate.
-	prefetchTimeout = 2 * maxPrefetched * FilesPieceBytes / minPrefetchRate * time.Second
+	prefetchTimeout = 2 * maxParallelPrefetches * FilesPieceBytes / minPrefetchRate * time.Second
 )
 
 // prefetcher keeps a fast link busy by writing the files of later objects, as an earlier download could have. It cannot change
@@ -31,7 +31,7 @@ type prefetcher struct {
 	// downloadedBytes counts the bytes since then, including those that the archiveDownloader downloads itself.
 	downloadedBytes atomic.Int64
 
-	runningByPath map[string]prefetch // by path
+	runningByPath map[string]prefetch // by the path of the object's file
 	wg            sync.WaitGroup
 	disabled      bool
 }
@@ -49,13 +49,13 @@ func newPrefetcher(c *Client) *prefetcher {
 // isUseful reports whether more connections would speed up the download without crowding out check-ins.
 func (p *prefetcher) isUseful() bool {
 	n := p.downloadedBytes.Load()
-	isFast := n >= minRateSample && float64(n) >= minPrefetchRate*time.Since(p.startedAt).Seconds()
-	return isFast && !p.disabled && !p.client.mayShareLimitWithPlane()
+	isFast := n >= minRateSampleBytes && float64(n) >= minPrefetchRate*time.Since(p.startedAt).Seconds()
+	return isFast && !p.disabled && !p.client.sharesPlanePort()
 }
 
-// mayShareLimitWithPlane reports whether the client reaches depotd on port 443, where the plane or nginx accepts a limited
+// sharesPlanePort reports whether the client reaches depotd on port 443, where the plane or nginx accepts a limited
 // number of connections for both services.
-func (c *Client) mayShareLimitWithPlane() bool {
+func (c *Client) sharesPlanePort() bool {
 	if c.portDialer != nil {
 		return c.portDialer.history.usedPlanePort.Load()
 	}
@@ -75,7 +75,7 @@ func (p *prefetcher) start(ctx context.Context, objectURL, path string) {
 	p.runningByPath[path] = prefetch{done, cancel}
 
 	save := func(response *http.Response) error {
-		n, err := io.Copy(file, io.LimitReader(response.Body, MaxObject))
+		n, err := io.Copy(file, io.LimitReader(response.Body, MaxObjectBytes))
 		p.downloadedBytes.Add(n)
 		return err
 	}

@@ -23,11 +23,11 @@ import (
 type testArchive struct {
 	content []byte
 	objects [][]byte
-	offer   Offer
+	offer   ArchiveOffer
 }
 
 func newTestArchive(t *testing.T, objects, size int) *testArchive {
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func newTestArchive(t *testing.T, objects, size int) *testArchive {
 			t.Fatal(err)
 		}
 		a.objects = append(a.objects, data)
-		a.offer.Lines += fmt.Sprintf("%s /%d\n", macHex(data), n)
+		a.offer.ObjectLines += fmt.Sprintf("%s /%d\n", trailingMACHex(data), n)
 	}
 	return a
 }
@@ -122,7 +122,7 @@ func (d *distantDepot) receive(ctx context.Context, c *Client, dir string) error
 func TestOnlyFastLinkToOwnPortGetsMoreConnections(t *testing.T) {
 	large := newTestArchive(t, 6, 1<<20)
 	small := newTestArchive(t, 12, 64<<10)
-	viaPlane := &portDialer{history: new(PortHistory)}
+	viaPlane := &dualPortDialer{history: new(PortHistory)}
 	viaPlane.history.usedPlanePort.Store(true)
 
 	for _, c := range []struct {
@@ -132,12 +132,12 @@ func TestOnlyFastLinkToOwnPortGetsMoreConnections(t *testing.T) {
 		route   func(*Client)
 		want    int
 	}{
-		{"200 Mbit/s", large, 200, nil, maxPrefetched},
+		{"200 Mbit/s", large, 200, nil, maxParallelPrefetches},
 		{"20 Mbit/s", large, 20, nil, 1},
 		{"well-compressed objects at 20 Mbit/s", small, 20, nil, 1},
 		{"through the plane's port", large, 200, func(c *Client) { c.portDialer = viaPlane }, 1},
 		{"depotd on port 443", large, 200, func(c *Client) { c.url = "https://depot" }, 1},
-		{"a bucket on port 443", large, 200, func(c *Client) { c.url, c.pin = "https://bucket", "" }, maxPrefetched},
+		{"a bucket on port 443", large, 200, func(c *Client) { c.url, c.pin = "https://bucket", "" }, maxParallelPrefetches},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestPrefetchedObjectsSurviveFaults(t *testing.T) {
 				err := d.receive(ctx, client, dir)
 				if c.firstFails {
 					synctest.Wait()
-					if files, _ := os.ReadDir(dir); err == nil || len(files) < maxPrefetched {
+					if files, _ := os.ReadDir(dir); err == nil || len(files) < maxParallelPrefetches {
 						t.Fatalf("got the error %v and %d files, want an interrupted prefetch", err, len(files))
 					}
 					err = d.receive(t.Context(), client, dir)

@@ -7,16 +7,16 @@ import (
 	"net/http"
 )
 
-// DoPresigned sends a presigned request without a body to a bucket. It returns the header and the first MaxObject bytes of the
-// answer, or ErrMissing.
+// DoPresigned sends a presigned request without a body to a bucket. It returns the header and the first MaxObjectBytes bytes of the
+// answer, or ErrObjectNotFound.
 func (c *Client) DoPresigned(ctx context.Context, method, objectURL string) (header http.Header, body []byte, err error) {
 	err = c.doStreaming(ctx, request{method: method, path: objectURL}, func(response *http.Response) (err error) {
 		header = response.Header
-		body, err = io.ReadAll(io.LimitReader(response.Body, MaxObject))
+		body, err = io.ReadAll(io.LimitReader(response.Body, MaxObjectBytes))
 		return err
 	})
 	if isNotFound(err) {
-		err = ErrMissing
+		err = ErrObjectNotFound
 	}
 	return header, body, err
 }
@@ -24,7 +24,7 @@ func (c *Client) DoPresigned(ctx context.Context, method, objectURL string) (hea
 // PutPresigned sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
 // fails, with the timeout that the files of a batch get.
 func (c *Client) PutPresigned(ctx context.Context, objectURL string, header http.Header, data []byte) (answer http.Header, err error) {
-	w := &Writer{client: c, idleTimeout: uploadIdleTimeout}
+	w := &SlotWriter{client: c, idleTimeout: uploadIdleTimeout}
 	r := request{method: http.MethodPut, path: objectURL, header: header, bodyParts: [][]byte{data}}
 	var final error
 	err = retryUntilStalled(ctx, userStallTimeout, func() (err error) {

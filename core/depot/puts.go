@@ -12,8 +12,8 @@ const (
 	// MaxOutputPuts is the number of objects of StreamOutput. The last ReservedOutputPuts of them are kept for whole parts and for the end.
 	MaxOutputPuts      = 64
 	ReservedOutputPuts = 24
-	// SignatureParameter is the only parameter in which the URLs of a wire.DepotPuts differ.
-	SignatureParameter = "X-Amz-Signature"
+	// S3SignatureParameter is the only parameter in which the URLs of a wire.DepotPuts differ.
+	S3SignatureParameter = "X-Amz-Signature"
 )
 
 // PresignedPutCount returns the number of presigned PUTs that a stream gets.
@@ -24,18 +24,18 @@ func PresignedPutCount(stream string) int {
 	case StreamIndex:
 		return 1
 	}
-	return FilesLimit/FilesPieceBytes + 1
+	return MaxStoredArchiveBytes/FilesPieceBytes + 1
 }
 
 // putPresigned sends an object to its presigned URL.
-func (w *Writer) putPresigned(ctx context.Context, o Object, data []byte) error {
+func (w *SlotWriter) putPresigned(ctx context.Context, o Object, data []byte) error {
 	puts := w.grant.Puts
 	signatures := puts.Signatures[o.Stream]
-	end := (o.Number + 1) * sha256.Size
+	end := (o.SequenceNumber + 1) * sha256.Size
 	if end > len(signatures) {
 		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used up its reserved storage"}
 	}
-	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
+	objectURL := puts.Path + o.Name() + "?" + puts.Query + "&" + S3SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
 	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: objectURL, bodyParts: [][]byte{data}})
 	return err
 }

@@ -24,8 +24,8 @@ const (
 
 	RelayStillWaiting byte = 0
 	RelayJoined       byte = 1
-	// StillWaitingInterval is the interval of RelayStillWaiting.
-	StillWaitingInterval = 10 * time.Second
+	// RelayHeartbeatInterval is the interval of RelayStillWaiting.
+	RelayHeartbeatInterval = 10 * time.Second
 )
 
 // RelayParty is one side of a relay.
@@ -107,7 +107,7 @@ func (c *Client) dialRelay(ctx context.Context, place string, as RelayParty, tok
 
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		defer response.Body.Close()
-		text, _ := io.ReadAll(io.LimitReader(response.Body, maxTextBytes))
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxShortResponseBytes))
 		return nil, &Refusal{response.StatusCode, refusalReason(string(text))}
 	}
 
@@ -124,7 +124,7 @@ func (w *PendingRelay) AwaitPeer(ctx context.Context) (net.Conn, error) {
 	sign := []byte{RelayStillWaiting}
 	var err error
 	for err == nil && sign[0] == RelayStillWaiting {
-		w.stream.SetReadDeadline(time.Now().Add(2 * StillWaitingInterval))
+		w.stream.SetReadDeadline(time.Now().Add(2 * RelayHeartbeatInterval))
 		_, err = io.ReadFull(w.stream, sign)
 	}
 

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// ReofferFiles returns what an order in a new reservation must say about the files that SendFiles has uploaded, or ErrMissing. It
+// RenewOrderFiles returns what an order in a new reservation must say about the files that UploadOrderFiles has uploaded, or ErrObjectNotFound. It
 // uploads at most an index, because the URLs of a bucket end with their reservation.
-func ReofferFiles(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
-	key, err := ParseKey(secret.FromString(files.Key))
+func RenewOrderFiles(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
+	key, err := ParseAgeKey(secret.FromString(files.Key))
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func ReofferFiles(ctx context.Context, storage Storage, reservation Reservation,
 }
 
 // uploadNewIndex uploads a further index of an archive, and returns the description with it.
-func uploadNewIndex(ctx context.Context, reservation Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
+func uploadNewIndex(ctx context.Context, reservation Reservation, route Route, files wire.OrderFiles, key *AgeKey, index []byte) (*wire.OrderFiles, error) {
 	data, err := Object{filesSlot(&files), StreamIndex, 0}.Seal([]string{key.PublicKey()}, index, true)
 	if err != nil {
 		return nil, err

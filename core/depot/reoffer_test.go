@@ -29,7 +29,7 @@ func (s fixedShelf) Get(context.Context, string) ([]byte, error) { return s.data
 
 // sealTwice returns two authentic versions of a stream's first object. Every machine of a batch can make such objects.
 func sealTwice(t *testing.T, stream, text string) (files wire.OrderFiles, signed, other []byte) {
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestOnlySignedIndexIsOfferedAgain(t *testing.T) { // R52
 	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
-		if _, err := ReofferFiles(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
+		if _, err := RenewOrderFiles(t.Context(), fixedStorage{data: stored}, openReservation{server: server}, Route{}, files); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestOnlySignedIndexIsOfferedAgain(t *testing.T) { // R52
 func TestKeptPieceMustHaveSignedMAC(t *testing.T) { // R53
 	files, signed, other := sealTwice(t, StreamFiles, "text")
 	files.SHA256 = sha256Hex([]byte("text"))
-	kept := &ShelfArchive{OrderFiles: files, MACs: []string{macHex(signed)}}
+	kept := &ShelfArchive{OrderFiles: files, ObjectMACs: []string{trailingMACHex(signed)}}
 	for want, stored := range map[error][]byte{nil: signed, ErrWrongFiles: other} {
 		if _, err := io.ReadAll(kept.Open(t.Context(), fixedShelf{data: stored})); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)

@@ -28,31 +28,31 @@ const MaxReservationLifetime = 45 * 24 * time.Hour
 
 // ReservationRequest is the text that a person signs, in wire.NamespaceRoom, to reserve space for one batch.
 type ReservationRequest struct {
-	Pin        string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one
-	SignedAt   time.Time `json:"signed_at"`
-	Until      time.Time `json:"until"`
-	LimitBytes int64     `json:"limit_bytes"`      // of each slot
-	Urgent     bool      `json:"urgent,omitempty"` // see ReserveOptions
+	DepotPin       string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one
+	SignedAt       time.Time `json:"signed_at"`
+	Until          time.Time `json:"until"`
+	SlotLimitBytes int64     `json:"limit_bytes"`      // of each slot
+	Urgent         bool      `json:"urgent,omitempty"` // see ReserveOptions
 }
 
-// TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members reserve space.
-type TeamRequest struct {
-	Pin  string `json:"pin"`
-	List string `json:"list"` // the text of a signerfile.TeamList
+// MemberListRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members reserve space.
+type MemberListRequest struct {
+	DepotPin string `json:"pin"`
+	ListText string `json:"list"` // the text of a signerfile.TeamList
 }
 
-// SignedRequest is a ReservationRequest or a TeamRequest with its signature.
+// SignedRequest is a ReservationRequest or a MemberListRequest with its signature.
 type SignedRequest struct {
-	Text      json.RawMessage `json:"text"`
-	Signature string          `json:"signature"`
+	SignedText json.RawMessage `json:"text"`
+	Signature  string          `json:"signature"`
 }
 
-// Terms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores nothing about a
+// ReservationTerms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores nothing about a
 // reservation.
-type Terms struct {
-	ExpiresAt      time.Time
-	SlotLimitBytes int64
-	Signer         string // the fingerprint of the person's key
+type ReservationTerms struct {
+	ExpiresAt         time.Time
+	SlotLimitBytes    int64
+	SignerFingerprint string // the fingerprint of the person's key
 }
 
 // SignedReservation is the right to write to slots on some terms. It stays on the person's computer.
@@ -62,8 +62,8 @@ type Terms struct {
 type SignedReservation struct{ text secret.Text }
 
 // NewSignedReservation is called by the depot. Each call returns a different reservation.
-func NewSignedReservation(depotSecret secret.Text, t Terms) SignedReservation {
-	terms := fmt.Sprintf("%d,%d,%s,%s", t.ExpiresAt.Unix(), t.SlotLimitBytes, t.Signer, rand.Text())
+func NewSignedReservation(depotSecret secret.Text, t ReservationTerms) SignedReservation {
+	terms := fmt.Sprintf("%d,%d,%s,%s", t.ExpiresAt.Unix(), t.SlotLimitBytes, t.SignerFingerprint, rand.Text())
 	return signReservation(depotSecret, terms)
 }
 
@@ -74,8 +74,8 @@ func signReservation(depotSecret secret.Text, terms string) SignedReservation {
 // Secret returns the reservation's text.
 func (r SignedReservation) Secret() secret.Text { return r.text }
 
-// Token returns the right to write to one slot.
-func (r SignedReservation) Token(slot Slot) secret.Text { return r.tokenForScope(slot.name) }
+// SlotWriteToken returns the right to write to one slot.
+func (r SignedReservation) SlotWriteToken(slot Slot) secret.Text { return r.tokenForScope(slot.name) }
 
 func (r SignedReservation) tokenForScope(slot string) secret.Text {
 	terms, key, _ := strings.Cut(r.text.Reveal(), ".")
@@ -84,14 +84,14 @@ func (r SignedReservation) tokenForScope(slot string) secret.Text {
 
 // CheckToken is called by the depot. It returns the terms of a token if the token is for the slot with this name. The
 // terms may have expired.
-func CheckToken(depotSecret, token secret.Text, slot string) (t Terms, valid bool) {
+func CheckToken(depotSecret, token secret.Text, slot string) (t ReservationTerms, valid bool) {
 	terms, _, _ := strings.Cut(token.Reveal(), ".")
 	want := signReservation(depotSecret, terms).tokenForScope(slot)
 	if !hmac.Equal([]byte(want.Reveal()), []byte(token.Reveal())) {
-		return Terms{}, false
+		return ReservationTerms{}, false
 	}
 	var until int64
-	_, err := fmt.Sscan(strings.ReplaceAll(terms, ",", " "), &until, &t.SlotLimitBytes, &t.Signer)
+	_, err := fmt.Sscan(strings.ReplaceAll(terms, ",", " "), &until, &t.SlotLimitBytes, &t.SignerFingerprint)
 	t.ExpiresAt = time.Unix(until, 0)
 	return t, err == nil
 }

@@ -17,9 +17,9 @@ const StatusRestored = http.StatusLocked
 
 // RestoreState answers a claim.
 type RestoreState struct {
-	Restored bool `json:"restored"`
-	// Saved has the digests of the lists in the backup, and the fingerprints of their keys.
-	Saved []string `json:"saved,omitempty"`
+	IsRestoredAndClosed bool `json:"restored"`
+	// SavedListsAndKeys has the digests of the lists in the backup, and the fingerprints of their keys.
+	SavedListsAndKeys []string `json:"saved,omitempty"`
 }
 
 // ClaimRestore makes a public key a signer of a restored depot, until EndRestore.

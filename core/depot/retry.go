@@ -14,13 +14,13 @@ const (
 	machineStallTimeout = 15 * time.Minute
 )
 
-// progressError is the error of an attempt that has brought a transfer further than all attempts before it.
-type progressError struct{ error }
+// partialProgressError is the error of an attempt that has brought a transfer further than all attempts before it.
+type partialProgressError struct{ error }
 
-func (p progressError) Unwrap() error { return p.error }
+func (p partialProgressError) Unwrap() error { return p.error }
 
 // MadeProgress reports whether a failed attempt has made progress that the next one keeps.
-func MadeProgress(err error) bool { return errors.As(err, new(progressError)) }
+func MadeProgress(err error) bool { return errors.As(err, new(partialProgressError)) }
 
 // isTransient reports whether a later attempt can succeed although nobody changes anything.
 func isTransient(err error) bool {

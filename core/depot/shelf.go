@@ -23,9 +23,9 @@ import (
 type Shelf interface {
 	// List returns all objects whose names begin with the prefix, sorted by name.
 	List(ctx context.Context, prefix string) ([]ShelfItem, error)
-	// Get returns an object's bytes, or ErrMissing.
+	// Get returns an object's bytes, or ErrObjectNotFound.
 	Get(ctx context.Context, name string) ([]byte, error)
-	// Put stores at most MaxObject bytes until a time, or until they are deleted if the time is zero. A name that exists
+	// Put stores at most MaxObjectBytes bytes until a time, or until they are deleted if the time is zero. A name that exists
 	// stays as it is, which is no error. A bucket keeps an expired object until the team's next Put with a time.
 	Put(ctx context.Context, reservation Reservation, name string, data []byte, until time.Time) error
 	// Delete removes an object. A missing name is no error.
@@ -36,21 +36,21 @@ type Shelf interface {
 
 // These begin the names of the records of batches, and of the objects of releases. The name of a release follows.
 const (
-	ShelfRecords  = "batches/"
-	ShelfReleases = "releases/"
+	ShelfRecordsPrefix  = "batches/"
+	ShelfReleasesPrefix = "releases/"
 )
 
 // ShelfItem describes an object on a shelf.
 type ShelfItem struct {
-	Name string    `json:"name"`
-	Size int64     `json:"size"` // in bytes
-	At   time.Time `json:"at"`   // when it was put, by the depot's clock
+	Name     string    `json:"name"`
+	Size     int64     `json:"size"` // in bytes
+	StoredAt time.Time `json:"at"`   // when it was put, by the depot's clock
 }
 
 const (
-	// MaxShelfName is the maximum length of a name, in bytes.
-	MaxShelfName     = 512
-	maxShelfElements = 6
+	// MaxShelfNameBytes is the maximum length of a name, in bytes.
+	MaxShelfNameBytes = 512
+	maxShelfElements  = 6
 	// MaxShelfItems limits the result of Shelf.List, so that a depot cannot keep a listing going for ever.
 	MaxShelfItems = 1 << 20
 )
@@ -65,7 +65,7 @@ func ShelfID(team string) string { return hmacHex(team, "shelf") }
 // begins with a dot.
 func CheckShelfName(name string) error {
 	elements := strings.Split(name, "/")
-	valid := len(name) <= MaxShelfName && len(elements) <= maxShelfElements
+	valid := len(name) <= MaxShelfNameBytes && len(elements) <= maxShelfElements
 	for _, e := range elements {
 		valid = valid && e != "" && e[0] != '.' && strings.Trim(e, "abcdefghijklmnopqrstuvwxyz0123456789._-") == ""
 	}
@@ -77,7 +77,7 @@ func CheckShelfName(name string) error {
 
 // CheckShelfObject returns an error unless Shelf.Put can store the data under the name.
 func CheckShelfObject(name string, data []byte) error {
-	if len(data) > MaxObject {
+	if len(data) > MaxObjectBytes {
 		return fmt.Errorf("%.80q is too large for the depot (limit 8 MiB)", name)
 	}
 	return CheckShelfName(name)
@@ -101,7 +101,7 @@ var ErrBadListing = errors.New("the depot returned an invalid object listing")
 
 // Seal encrypts data for the readers, which are public age keys. It does not say who has sealed them.
 func Seal(readers []string, data []byte) ([]byte, error) {
-	readers, _ = acceptsCompression(readers)
+	readers, _ = stripCompressionMark(readers)
 	recipients, err := recipientsOf(readers)
 	if err != nil {
 		return nil, err
@@ -122,22 +122,22 @@ func Seal(readers []string, data []byte) ([]byte, error) {
 	return sealed.Bytes(), nil
 }
 
-// ErrNotSealed means that bytes are not what Seal has returned.
-var ErrNotSealed = errors.New("the depot returned a corrupt object")
+// ErrCorruptSeal means that bytes are not what Seal has returned.
+var ErrCorruptSeal = errors.New("the depot returned a corrupt object")
 
-// Open decrypts the result of Seal. Its errors are ErrNotReader and ErrNotSealed.
-func (k *Key) Open(sealed []byte) ([]byte, error) {
+// Open decrypts the result of Seal. Its errors are ErrNotRecipient and ErrCorruptSeal.
+func (k *AgeKey) Open(sealed []byte) ([]byte, error) {
 	r, err := age.Decrypt(bytes.NewReader(sealed), k)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, ErrNotReader
+		return nil, ErrNotRecipient
 	}
 	if err != nil {
-		return nil, ErrNotSealed
+		return nil, ErrCorruptSeal
 	}
 
 	data, err := io.ReadAll(r)
 	if err != nil {
-		return nil, ErrNotSealed
+		return nil, ErrCorruptSeal
 	}
 
 	return data, nil

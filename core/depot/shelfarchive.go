@@ -23,12 +23,12 @@ import (
 // maxParallelPieces is how many objects of an archive travel at the same time, to save round trips.
 const maxParallelPieces = 4
 
-// ShelfArchive describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
+// ShelfArchive describes an archive on a Shelf. Its objects are those of UploadOrderFiles. Only the index is missing, because the
 // URLs in it end with a reservation. A description opens the archive, so it is a secret.
 type ShelfArchive struct {
 	wire.OrderFiles
-	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
-	MACs   []string `json:"macs"`
+	Prefix     string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
+	ObjectMACs []string `json:"macs"`
 	// StoredBytes is the size of the objects. It is 0 if a program up to 4327fdef has stored them.
 	StoredBytes int64 `json:"stored_bytes,omitempty"`
 }
@@ -40,7 +40,7 @@ func (k *ShelfArchive) objectName(number int) string { return fmt.Sprint(k.Prefi
 
 // UploadArchive uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
 func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, prefix string, archive io.Reader) (*ShelfArchive, error) {
-	key, err := NewKey()
+	key, err := NewAgeKey()
 	if err != nil {
 		return new(ShelfArchive), err
 	}
@@ -62,7 +62,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 		}
 
 		k.StoredBytes += int64(len(data))
-		k.MACs = append(k.MACs, macHex(data))
+		k.ObjectMACs = append(k.ObjectMACs, trailingMACHex(data))
 		uploads.Go(func() error {
 			err := shelf.Put(ctx, reservation, k.objectName(number), data, time.Time{})
 			if err != nil {
@@ -79,7 +79,7 @@ func UploadArchive(ctx context.Context, shelf Shelf, reservation Reservation, pr
 
 // UploadIndex uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
 func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*ShelfPatch) (*wire.OrderFiles, error) {
-	key, err := ParseKey(secret.FromString(k.Key))
+	key, err := ParseAgeKey(secret.FromString(k.Key))
 	if err != nil {
 		return nil, err
 	}
@@ -91,32 +91,32 @@ func (k *ShelfArchive) UploadIndex(ctx context.Context, shelf Shelf, reservation
 
 	last := offer
 	for _, patch := range patches {
-		if last.Patch, err = patch.newOffer(shelf, reservation); err != nil {
+		if last.NextPatch, err = patch.newOffer(shelf, reservation); err != nil {
 			return nil, err
 		}
-		last = last.Patch
-		last.Base = patch.Base
+		last = last.NextPatch
+		last.BaseSHA256 = patch.BaseSHA256
 	}
 
 	return uploadNewIndex(ctx, reservation, route, k.OrderFiles, key, offer.encodeIndex())
 }
 
-func (k *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*Offer, error) {
+func (k *ShelfArchive) newOffer(shelf Shelf, reservation Reservation) (*ArchiveOffer, error) {
 	var lines strings.Builder
-	for number, mac := range k.MACs {
+	for number, mac := range k.ObjectMACs {
 		objectURL, err := shelf.ObjectURL(reservation, k.objectName(number))
 		if err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(&lines, "%s %s\n", mac, objectURL)
 	}
-	return &Offer{Files: k.OrderFiles, Lines: lines.String()}, nil
+	return &ArchiveOffer{Files: k.OrderFiles, ObjectLines: lines.String()}, nil
 }
 
 // Open returns the archive. The reader verifies each object, and at the end the digest that machines trust for a patch.
 func (k *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
 	return &pieceReader{archive: k, archiveHash: sha256.New(), fetch: func(number int) ([]byte, error) {
-		key, err := ParseKey(secret.FromString(k.Key))
+		key, err := ParseAgeKey(secret.FromString(k.Key))
 		if err != nil {
 			return nil, err
 		}
@@ -125,7 +125,7 @@ func (k *ShelfArchive) Open(ctx context.Context, shelf Shelf) io.Reader {
 		if err != nil {
 			return nil, err
 		}
-		if macHex(data) != k.MACs[number] {
+		if trailingMACHex(data) != k.ObjectMACs[number] {
 			return nil, ErrWrongFiles
 		}
 
@@ -143,19 +143,19 @@ type pieceReader struct {
 }
 
 func (r *pieceReader) Read(p []byte) (int, error) {
-	for r.unread.Len() == 0 && r.nextPiece < len(r.archive.MACs) {
+	for r.unread.Len() == 0 && r.nextPiece < len(r.archive.ObjectMACs) {
 		if err := r.fetchNextPieces(); err != nil {
 			return 0, err
 		}
 	}
-	if r.nextPiece == len(r.archive.MACs) && hex.EncodeToString(r.archiveHash.Sum(nil)) != r.archive.SHA256 {
+	if r.nextPiece == len(r.archive.ObjectMACs) && hex.EncodeToString(r.archiveHash.Sum(nil)) != r.archive.SHA256 {
 		return 0, ErrWrongFiles
 	}
 	return r.unread.Read(p)
 }
 
 func (r *pieceReader) fetchNextPieces() error {
-	pieces := make([][]byte, min(maxParallelPieces, len(r.archive.MACs)-r.nextPiece))
+	pieces := make([][]byte, min(maxParallelPieces, len(r.archive.ObjectMACs)-r.nextPiece))
 	var downloads errgroup.Group
 	for i := range pieces {
 		downloads.Go(func() (err error) {

@@ -28,7 +28,7 @@ const (
 )
 
 // ReadMany calls visit() once for each named object that exists, in any sequence but never concurrently. A name that ends with
-// a slash stands for the objects directly below it, and only those are sure to have Size and At. The built-in depot needs one request.
+// a slash stands for the objects directly below it, and only those are sure to have Size and StoredAt. The built-in depot needs one request.
 func ReadMany(ctx context.Context, shelf Shelf, names []string, visit func(ShelfItem, []byte)) error {
 	r := &bulkRead{visit: visit, visited: map[string]bool{}}
 	builtIn, isBuiltIn := shelf.(builtInShelf)
@@ -50,7 +50,7 @@ type bulkRead struct {
 	visited map[string]bool
 }
 
-func (r *bulkRead) deliver(item ShelfItem, data []byte) {
+func (r *bulkRead) visitOnce(item ShelfItem, data []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.visited[item.Name] {
@@ -67,7 +67,7 @@ func (r *bulkRead) readInBulk(ctx context.Context, s builtInShelf, names []strin
 		err := s.pass.withAuthHeader(ctx, s.client, func(header http.Header) error {
 			return s.client.doStreaming(ctx, s.bulkRequest(http.MethodPost, header, names), func(response *http.Response) error {
 				answered = true
-				return readObjects(response.Body, names, r.deliver)
+				return parseBulkResponse(response.Body, names, r.visitOnce)
 			})
 		})
 
@@ -88,11 +88,11 @@ func (r *bulkRead) readInBulk(ctx context.Context, s builtInShelf, names []strin
 
 func (s builtInShelf) bulkRequest(method string, header http.Header, names []string) request {
 	body := []byte(strings.Join(names, "\n"))
-	return request{method: method, path: PathShelfObjects + s.id, header: header, bodyParts: [][]byte{body}, maxResponseBytes: maxTextBytes}
+	return request{method: method, path: PathShelfObjects + s.id, header: header, bodyParts: [][]byte{body}, maxResponseBytes: maxShortResponseBytes}
 }
 
-// readObjects parses the answer to a read of these names.
-func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)) error {
+// parseBulkResponse parses the answer to a read of these names.
+func parseBulkResponse(answer io.Reader, names []string, visit func(ShelfItem, []byte)) error {
 	asked := map[string]bool{}
 	for _, name := range names {
 		asked[name] = true
@@ -109,7 +109,7 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 		}
 
 		var item ShelfItem
-		if json.Unmarshal(line, &item) != nil || CheckShelfName(item.Name) != nil || item.Size < 0 || item.Size > MaxObject {
+		if json.Unmarshal(line, &item) != nil || CheckShelfName(item.Name) != nil || item.Size < 0 || item.Size > MaxObjectBytes {
 			return ErrBadListing
 		}
 		if !asked[item.Name] && !asked[ShelfDir(item.Name)] {
@@ -136,12 +136,12 @@ func (r *bulkRead) readIndividually(ctx context.Context, shelf Shelf, names []st
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelReads)
 	for _, name := range names {
-		group.Go(func() error { return r.readNamed(ctx, shelf, name) })
+		group.Go(func() error { return r.readObjectOrDir(ctx, shelf, name) })
 	}
 	return group.Wait()
 }
 
-func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err error) {
+func (r *bulkRead) readObjectOrDir(ctx context.Context, shelf Shelf, name string) (err error) {
 	items := []ShelfItem{{Name: name}}
 	if strings.HasSuffix(name, "/") {
 		if items, err = shelf.List(ctx, name); err != nil {
@@ -153,8 +153,8 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 	for _, item := range items {
 		data, err := shelf.Get(ctx, item.Name)
 		if err == nil {
-			r.deliver(item, data)
-		} else if !errors.Is(err, ErrMissing) {
+			r.visitOnce(item, data)
+		} else if !errors.Is(err, ErrObjectNotFound) {
 			return err
 		}
 	}

@@ -59,7 +59,7 @@ func FuzzReadObjects(f *testing.F) {
 		f.Add(line + "\nx")
 	}
 	f.Fuzz(func(t *testing.T, answer string) {
-		readObjects(strings.NewReader(answer), []string{"a", "d/"}, func(item ShelfItem, _ []byte) {
+		parseBulkResponse(strings.NewReader(answer), []string{"a", "d/"}, func(item ShelfItem, _ []byte) {
 			if item.Name != "a" && !strings.HasPrefix(item.Name, "d/") {
 				t.Errorf("nobody has asked for %q", item.Name)
 			}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAddressDoesNotSufficeToWriteSignedOutput(t *testing.T) {
-	reader, _ := NewKey()
+	reader, _ := NewAgeKey()
 	machine, _ := machinekey.Derive(secret.FromString("machine"), "one")
 	other, _ := machinekey.Derive(secret.FromString("other"), "one")
 
@@ -19,7 +19,7 @@ func TestAddressDoesNotSufficeToWriteSignedOutput(t *testing.T) {
 		by   *machinekey.Key
 		want error
 	}{"the machine": {machine, nil}, "another key": {other, ErrUnsigned}, "no key": {nil, ErrUnsigned}} {
-		data, err := o.SealSigned(Signer{"m_1", c.by}, []string{reader.PublicKey()}, []byte("hello"), true)
+		data, err := o.SealSigned(MachineSigner{"m_1", c.by}, []string{reader.PublicKey()}, []byte("hello"), true)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,38 +19,38 @@ const (
 	PathSlots = "/v1/slots/"
 )
 
-// ErrTooOld means that the built-in depot does not know PathUsage and PathSlots.
-var ErrTooOld = errors.New("depotd is too old to delete files or report its usage; update the fleet-plane package on its host")
+// ErrUsageUnsupported means that the built-in depot does not know PathUsage and PathSlots.
+var ErrUsageUnsupported = errors.New("depotd is too old to delete files or report its usage; update the fleet-plane package on its host")
 
 // Usage says how full the built-in depot is.
 type Usage struct {
-	Space
-	// Shares has the limited keys of one team that can write. Released depots omit it.
-	Shares []Share `json:"shares,omitempty"`
+	SpaceUsage
+	// KeyShares has the limited keys of one team that can write. Released depots omit it.
+	KeyShares []KeyShare `json:"shares,omitempty"`
 	// LowOnInodes means that the disk will soon refuse new files, however many bytes it has left.
 	LowOnInodes bool `json:"low_on_inodes,omitempty"`
 }
 
-// Share says how full the part of one limited key is.
-type Share struct {
-	Key  string `json:"key"`            // its fingerprint
-	Name string `json:"name,omitempty"` // of its holder; the depot leaves it empty
-	Space
+// KeyShare says how full the part of one limited key is.
+type KeyShare struct {
+	KeyFingerprint string `json:"key"`            // its fingerprint
+	HolderName     string `json:"name,omitempty"` // of its holder; the depot leaves it empty
+	SpaceUsage
 	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsNearlyFull ignores it: on a small
 	// disk, a publisher keeps its spare versions until an upload is refused.
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }
 
-// FilesSpace returns the share with the limit that applies to files. Output may exceed it.
-func (s Share) FilesSpace() Space {
+// UsageWithDiskLimit returns the share with the limit that applies to files. Output may exceed it.
+func (s KeyShare) UsageWithDiskLimit() SpaceUsage {
 	if s.DiskLimitBytes > 0 {
 		s.LimitBytes = s.DiskLimitBytes
 	}
-	return s.Space
+	return s.SpaceUsage
 }
 
-// Space is the whole depot, or a share of it.
-type Space struct {
+// SpaceUsage is the whole depot, or a share of it.
+type SpaceUsage struct {
 	UsedBytes int64 `json:"used_bytes"`
 	// LimitBytes is the limit. For the whole depot, it is less if the disk has no room for that.
 	LimitBytes int64 `json:"limit_bytes"`
@@ -62,17 +62,17 @@ type Space struct {
 const nearlyFullPercent = 70
 
 // UsedPercent returns how much of the limit is used.
-func (s Space) UsedPercent() int { return int(100 * float64(s.UsedBytes) / float64(s.LimitBytes)) }
+func (s SpaceUsage) UsedPercent() int { return int(100 * float64(s.UsedBytes) / float64(s.LimitBytes)) }
 
 // IsNearlyFull reports whether commands should free all that nothing needs.
-func (s Space) IsNearlyFull() bool { return s.UsedPercent() >= nearlyFullPercent }
+func (s SpaceUsage) IsNearlyFull() bool { return s.UsedPercent() >= nearlyFullPercent }
 
-func (s Space) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes < 0 }
+func (s SpaceUsage) isInvalid() bool { return s.LimitBytes <= 0 || s.UsedBytes < 0 }
 
 // Usage asks the depot how full it is. "team" is the ID of the team whose shares it adds, or empty.
 func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
 	text, err := b.doSpaceRequest(ctx, request{method: http.MethodGet, path: PathUsage + "?team=" + url.QueryEscape(team), maxResponseBytes: 1 << 20})
-	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.Shares, Share.isInvalid)) {
+	if err == nil && (json.Unmarshal(text, &u) != nil || u.isInvalid() || slices.ContainsFunc(u.KeyShares, KeyShare.isInvalid)) {
 		err = errors.New("the depot's response does not include its usage")
 	}
 	return u, err
@@ -100,7 +100,7 @@ func DeleteTokenFor(reservation Reservation, slot Slot) (r DeleteToken, given bo
 // DeleteSlot removes a slot. It is safe to repeat.
 func (b BuiltIn) DeleteSlot(ctx context.Context, r DeleteToken) error {
 	header := http.Header{"Authorization": {"Bearer " + r.Token.Reveal()}}
-	_, err := b.doSpaceRequest(ctx, request{method: http.MethodDelete, path: PathSlots + r.Slot, header: header, maxResponseBytes: maxTextBytes})
+	_, err := b.doSpaceRequest(ctx, request{method: http.MethodDelete, path: PathSlots + r.Slot, header: header, maxResponseBytes: maxShortResponseBytes})
 	return err
 }
 
@@ -109,7 +109,7 @@ func (b BuiltIn) doSpaceRequest(ctx context.Context, r request) ([]byte, error) 
 	defer cancel()
 	text, err := b.do(ctx, r)
 	if isNotFound(err) {
-		return nil, ErrTooOld
+		return nil, ErrUsageUnsupported
 	}
 	return text, err
 }

@@ -9,7 +9,7 @@ import (
 
 // Storage is a depot as a person's computer uses it. Its methods are safe for concurrent use.
 type Storage interface {
-	// Get returns an object's bytes, which are not verified yet, or ErrMissing.
+	// Get returns an object's bytes, which are not verified yet, or ErrObjectNotFound.
 	Get(ctx context.Context, o Object) ([]byte, error)
 	// Reserve reserves space for one batch.
 	Reserve(ctx context.Context, r ReserveOptions) (Reservation, error)
@@ -21,15 +21,15 @@ type Storage interface {
 
 // ReserveOptions describes the reservation that a batch needs.
 type ReserveOptions struct {
-	Until          time.Time
-	SlotLimitBytes int64 // of each slot
-	CarriesFiles   bool  // orders will depend on the reservation, so it must last for all of Reservation.Until
+	Until             time.Time
+	SlotLimitBytes    int64 // of each slot
+	NeedsFullLifetime bool  // orders will depend on the reservation, so it must last for all of Reservation.Until
 	// Sign signs a message with the person's SSH key, in wire.NamespaceRoom. It is called at most once.
 	Sign func(message []byte) ([]byte, error)
-	// NeedsTouch says that a signature needs the person, who must not be asked for a depot that is down.
-	NeedsTouch bool
-	// Urgent asks a full built-in depot for its reserve, which has room for a few small objects. It needs a full key.
-	Urgent bool
+	// SigningNeedsTouch says that a signature needs the person, who must not be asked for a depot that is down.
+	SigningNeedsTouch bool
+	// UseEmergencySpace asks a full built-in depot for its reserve, which has room for a few small objects. It needs a full key.
+	UseEmergencySpace bool
 }
 
 // Reservation is reserved space in a depot. Its methods do not use the network.

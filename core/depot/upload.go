@@ -12,42 +12,42 @@ import (
 
 // The built-in depot keeps the beginning of an object whose upload was cut off.
 const (
-	// PathUploads, followed by an object's name, needs a bearer token and HeaderUpload. GET ends an upload to the slot that
+	// PathUploads, followed by an object's name, needs a bearer token and HeaderUploadMAC. GET ends an upload to the slot that
 	// is going on, and answers with the number of bytes that the depot has, or with TextStored. PUT sends the rest from
 	// HeaderOffset on, and is answered with the status 102 from time to time while bytes arrive. Released depots answer
 	// 404.
 	PathUploads = "/v1/uploads/"
-	// HeaderUpload has the object's HMAC in hexadecimal, because each sealing of the same body gives other bytes.
-	HeaderUpload = "Fleet-Upload"
-	HeaderOffset = "Fleet-Offset"
-	TextStored   = "stored"
-	// HeaderSideBySide, in the answer to GET, says that each object of StreamFiles is an upload of its own, which ends no other.
-	HeaderSideBySide = "Fleet-Side-By-Side"
+	// HeaderUploadMAC has the object's HMAC in hexadecimal, because each sealing of the same body gives other bytes.
+	HeaderUploadMAC = "Fleet-Upload"
+	HeaderOffset    = "Fleet-Offset"
+	TextStored      = "stored"
+	// HeaderParallelUploads, in the answer to GET, says that each object of StreamFiles is an upload of its own, which ends no other.
+	HeaderParallelUploads = "Fleet-Side-By-Side"
 )
 
 const (
-	// SmallObjectBytes is the size up to which an upload begins again instead of continuing, in bytes.
-	SmallObjectBytes = 16 << 10
+	// MaxNonResumableBytes is the size up to which an upload begins again instead of continuing, in bytes.
+	MaxNonResumableBytes = 16 << 10
 	// uploadIdleTimeout replaces defaultIdleTimeout in an upload, where progress shows only for a whole record of TLS.
 	uploadIdleTimeout = time.Minute
-	// maxIdleTimeout limits Writer.idleTimeout.
+	// maxIdleTimeout limits SlotWriter.idleTimeout.
 	maxIdleTimeout = 100 * time.Minute
 )
 
 var errCannotResume = errors.New("the depot cannot resume uploads")
 
 // putResumable sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
-// "mac" is the value of HeaderUpload.
-func (w *Writer) putResumable(ctx context.Context, path, mac string, data []byte) (err error) {
+// "mac" is the value of HeaderUploadMAC.
+func (w *SlotWriter) putResumable(ctx context.Context, path, mac string, data []byte) (err error) {
 	advanced := false
 	defer func() {
 		if err != nil && advanced {
-			err = progressError{err}
+			err = partialProgressError{err}
 		}
 	}()
 
-	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}}
-	r := request{method: http.MethodPut, path: path, header: header, maxResponseBytes: maxTextBytes, idleTimeout: uploadIdleTimeout}
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUploadMAC: {mac}}
+	r := request{method: http.MethodPut, path: path, header: header, maxResponseBytes: maxShortResponseBytes, idleTimeout: uploadIdleTimeout}
 	var failure error
 	for sentFrom := -1; ; {
 		offset, stored, err := w.queryUploadOffset(ctx, r, len(data))
@@ -75,18 +75,18 @@ func (w *Writer) putResumable(ctx context.Context, path, mac string, data []byte
 }
 
 // putFromStart is one attempt of putResumable that assumes that the depot has nothing of the object.
-func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte, silence time.Duration) error {
-	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}, HeaderOffset: {"0"}}
-	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, bodyParts: [][]byte{data}, maxResponseBytes: maxTextBytes,
+func (w *SlotWriter) putFromStart(ctx context.Context, path, mac string, data []byte, silence time.Duration) error {
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUploadMAC: {mac}, HeaderOffset: {"0"}}
+	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, bodyParts: [][]byte{data}, maxResponseBytes: maxShortResponseBytes,
 		idleTimeout: silence, skipsExpectContinue: true})
 	return err
 }
 
-// putNew is Put with retries, for an object of a new slot. It takes one round trip unless something fails.
-func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
-	isResumable := w.grant.Token != "" && len(data) > SmallObjectBytes
+// putWithRetries is Put with retries, for an object of a new slot. It takes one round trip unless something fails.
+func (w *SlotWriter) putWithRetries(ctx context.Context, o Object, data []byte) error {
+	isResumable := w.grant.Token != "" && len(data) > MaxNonResumableBytes
 	if isResumable && !w.mustQueryOffset {
-		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data, uploadIdleTimeout) == nil {
+		if w.putFromStart(ctx, PathUploads+o.Name(), trailingMACHex(data), data, uploadIdleTimeout) == nil {
 			return nil
 		}
 		w.mustQueryOffset = true
@@ -95,16 +95,16 @@ func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
 }
 
 // acceptsParallelUploads reports whether the depot can receive several objects of an archive at the same time.
-func (w *Writer) acceptsParallelUploads(ctx context.Context, o Object, data []byte) (accepts bool) {
+func (w *SlotWriter) acceptsParallelUploads(ctx context.Context, o Object, data []byte) (accepts bool) {
 	if w.grant.Token == "" {
 		return false
 	}
 
-	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUploadMAC: {trailingMACHex(data)}}
 	r := request{method: http.MethodGet, path: PathUploads + o.Name(), header: header}
 	err := w.client.doStreaming(ctx, r, func(response *http.Response) error {
-		accepts = response.Header.Get(HeaderSideBySide) != ""
-		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxTextBytes))
+		accepts = response.Header.Get(HeaderParallelUploads) != ""
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxShortResponseBytes))
 		return err
 	})
 
@@ -119,8 +119,8 @@ type uploadProgress struct {
 }
 
 // queryUploadOffset returns where an upload continues.
-func (w *Writer) queryUploadOffset(ctx context.Context, upload request, size int) (offset int, stored bool, err error) {
-	text, err := w.client.do(ctx, request{method: http.MethodGet, path: upload.path, header: upload.header, maxResponseBytes: maxTextBytes})
+func (w *SlotWriter) queryUploadOffset(ctx context.Context, upload request, size int) (offset int, stored bool, err error) {
+	text, err := w.client.do(ctx, request{method: http.MethodGet, path: upload.path, header: upload.header, maxResponseBytes: maxShortResponseBytes})
 	if refusal, refused := errors.AsType[*Refusal](err); refused && refusal.Status == http.StatusNotFound {
 		return 0, false, errCannotResume
 	}
@@ -138,14 +138,14 @@ func (w *Writer) queryUploadOffset(ctx context.Context, upload request, size int
 
 // sendNonResumable sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
 // once and pass it on slowly, which looks like a hang. Each silence therefore multiplies this writer's timeout by ten.
-func (w *Writer) sendNonResumable(ctx context.Context, r request) (answer http.Header, err error) {
+func (w *SlotWriter) sendNonResumable(ctx context.Context, r request) (answer http.Header, err error) {
 	r.idleTimeout = w.idleTimeout
 	err = w.client.doStreaming(ctx, r, func(response *http.Response) error {
 		answer = response.Header
-		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxTextBytes))
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxShortResponseBytes))
 		return err
 	})
-	if errors.Is(err, ErrIdleTimeout) && r.bodySize() > SmallObjectBytes {
+	if errors.Is(err, ErrIdleTimeout) && r.bodySize() > MaxNonResumableBytes {
 		w.idleTimeout = min(10*w.idleTimeout, maxIdleTimeout)
 	}
 	return answer, err

@@ -33,10 +33,10 @@ func TestCrowdedOutPieceGetsAnotherAttempt(t *testing.T) {
 	for otherSucceeds, want := range map[bool]int{true: 2, false: 1} {
 		var s fileSender
 		attempts := 0
-		s.runUpload(func() error {
+		s.uploadWithSoloRetry(func() error {
 			attempts++
 			if otherSucceeds && attempts == 1 {
-				s.runUpload(func() error { return nil })
+				s.uploadWithSoloRetry(func() error { return nil })
 			}
 			return ErrUnreachable
 		})
@@ -60,7 +60,7 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 	defer cancel()
 
 	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPieceBytes)), iotest.ErrReader(io.ErrClosedPipe))
-	_, err := SendFiles(ctx, openReservation{server: server}, Route{}, archive, false)
+	_, err := UploadOrderFiles(ctx, openReservation{server: server}, Route{}, archive, false)
 	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
 		t.Errorf("got %v (context: %v), want the read error before the deadline", err, ctx.Err())
 	}
@@ -92,7 +92,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 
 			io.Copy(io.Discard, r.Body)
 			if atOnce > 1 {
-				w.Header().Set(HeaderSideBySide, "1")
+				w.Header().Set(HeaderParallelUploads, "1")
 			}
 
 			if r.Method == http.MethodPut && strings.HasPrefix(r.URL.Path, PathUploads) {
@@ -103,7 +103,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 			}
 		}))
 
-		_, err := SendFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
+		_, err := UploadOrderFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPieceBytes)), false)
 		server.Close()
 		if err != nil || questions != 1 || most != atOnce {
 			t.Errorf("%s: %d extra round trips, %d uploads at once, error %v; want 1 and %d", name, questions, most, err, atOnce)

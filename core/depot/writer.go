@@ -11,31 +11,31 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Writer writes to one slot. It is not safe for concurrent use. The caller must close it.
-type Writer struct {
+// SlotWriter writes to one slot. It is not safe for concurrent use. The caller must close it.
+type SlotWriter struct {
 	client *Client
 	grant  *wire.DepotGrant
 
 	idleTimeout       time.Duration  // see sendNonResumable
 	confirmedProgress uploadProgress // the last answer of the depot
-	mustQueryOffset   bool           // a request has failed, so putNew no longer sends objects unasked
+	mustQueryOffset   bool           // a request has failed, so putWithRetries no longer sends objects unasked
 }
 
-// NewWriter returns the writer for a grant.
-func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
-	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, idleTimeout: uploadIdleTimeout}
+// NewSlotWriter returns the writer for a grant.
+func NewSlotWriter(grant *wire.DepotGrant, route Route) *SlotWriter {
+	return &SlotWriter{client: NewClient(grant.URL, grant.Pin, route), grant: grant, idleTimeout: uploadIdleTimeout}
 }
 
-// newSharedWriter is NewWriter for a person's own grant. It uses the open connections of a built-in depot's reservation.
-func newSharedWriter(reservation Reservation, grant *wire.DepotGrant, route Route) *Writer {
+// newSharedWriter is NewSlotWriter for a person's own grant. It uses the open connections of a built-in depot's reservation.
+func newSharedWriter(reservation Reservation, grant *wire.DepotGrant, route Route) *SlotWriter {
 	if builtIn, is := reservation.(*builtInReservation); is {
-		return &Writer{client: builtIn.client.SharedCopy(), grant: grant, idleTimeout: uploadIdleTimeout}
+		return &SlotWriter{client: builtIn.client.CloneSharingTransport(), grant: grant, idleTimeout: uploadIdleTimeout}
 	}
-	return NewWriter(grant, route)
+	return NewSlotWriter(grant, route)
 }
 
 // Put stores an object. It is safe to repeat. With the same bytes, the built-in depot continues where it was cut off.
-func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
+func (w *SlotWriter) Put(ctx context.Context, o Object, data []byte) error {
 	if w.grant.Puts != nil {
 		return w.putPresigned(ctx, o, data)
 	}
@@ -43,8 +43,8 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 		return w.postForm(ctx, o, data)
 	}
 
-	if w.grant.Token != "" && len(data) > SmallObjectBytes {
-		err := w.putResumable(ctx, PathUploads+o.Name(), macHex(data), data)
+	if w.grant.Token != "" && len(data) > MaxNonResumableBytes {
+		err := w.putResumable(ctx, PathUploads+o.Name(), trailingMACHex(data), data)
 		if !errors.Is(err, errCannotResume) {
 			return err
 		}
@@ -57,14 +57,14 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 
 // ReplaceOutput gives the built-in depot a finished output as one object, which is sealed as the first and last of its
 // stream. The depot accepts that once. Released depots answer 404.
-func (w *Writer) ReplaceOutput(ctx context.Context, slot Slot, data []byte) error {
+func (w *SlotWriter) ReplaceOutput(ctx context.Context, slot Slot, data []byte) error {
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
 	_, err := w.sendNonResumable(ctx, request{method: http.MethodPut, path: PathOutputs + slot.name, header: header, bodyParts: [][]byte{data}})
 	return err
 }
 
 // postForm sends an object as a form. S3 ignores the fields after the file.
-func (w *Writer) postForm(ctx context.Context, o Object, data []byte) error {
+func (w *SlotWriter) postForm(ctx context.Context, o Object, data []byte) error {
 	form := w.grant.Form
 	var text bytes.Buffer // a write to it cannot fail
 	parts := multipart.NewWriter(&text)
@@ -83,4 +83,4 @@ func (w *Writer) postForm(ctx context.Context, o Object, data []byte) error {
 }
 
 // Close closes the idle connections.
-func (w *Writer) Close() { w.client.Close() }
+func (w *SlotWriter) Close() { w.client.Close() }

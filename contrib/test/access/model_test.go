@@ -127,7 +127,7 @@ var documents = []func(teamdir.Writer){
 	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, emergency.key().Key)) },
 	func(w teamdir.Writer) { check(w.AddKey(string(job), teamdir.KindKey, stranger.key().Key)) },
 	func(w teamdir.Writer) {
-		check(w.AddKey(string(job), teamdir.KindComputer, must(depot.NewKey()).PublicKey()))
+		check(w.AddKey(string(job), teamdir.KindComputer, must(depot.NewAgeKey()).PublicKey()))
 	},
 	func(w teamdir.Writer) {
 		must(w.WriteChanges(teamdir.Settings{Plane: "https://other.example", Pin: "system"}, nil))

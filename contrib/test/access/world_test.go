@@ -58,11 +58,11 @@ func (p person) key() wire.Signer { return signerfile.FullSigner(p.signer().Publ
 type computer struct {
 	dir string
 	pin teamlist.Digest
-	own *depot.Key
+	own *depot.AgeKey
 }
 
 func newComputer(t *testing.T) computer {
-	c := computer{dir: t.TempDir(), own: must(depot.NewKey())}
+	c := computer{dir: t.TempDir(), own: must(depot.NewAgeKey())}
 	first := teamlist.Member{Name: string(admin), Admin: true, Keys: []string{admin.key().Key}}
 	c.pin = must(teamdir.Create(c.dir, first, c.own.PublicKey(), teamlist.CarrierGit, admin))
 	return c

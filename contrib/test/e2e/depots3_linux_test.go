@@ -156,8 +156,8 @@ func checkPolicy(t *testing.T, location depot.Location) {
 		size     int
 		refused  bool
 	}{
-		"largest object": {time.Hour, own, depot.MaxObject, false},
-		"too large":      {time.Hour, own, depot.MaxObject + 1, true},
+		"largest object": {time.Hour, own, depot.MaxObjectBytes, false},
+		"too large":      {time.Hour, own, depot.MaxObjectBytes + 1, true},
 		"other slot":     {time.Hour, depot.RandomSlot(), 1, true},
 		"expired":        {-time.Hour, own, 1, true},
 	} {
@@ -171,7 +171,7 @@ func checkPolicy(t *testing.T, location depot.Location) {
 			t.Fatal(err)
 		}
 
-		writer := depot.NewWriter(&grant, depot.Route{})
+		writer := depot.NewSlotWriter(&grant, depot.Route{})
 		err = writer.Put(t.Context(), depot.Object{Slot: c.slot, Stream: depot.StreamOutput}, make([]byte, c.size))
 		writer.Close()
 		if refused := errors.As(err, new(*depot.Refusal)); refused != c.refused || !refused && err != nil {

@@ -75,7 +75,7 @@ func runAgent(ctx context.Context, d *device) (err error) {
 	b.health.Init()
 	b.uploads = &outputupload.Uploader{Sessions: b, IsPaused: never, SigningKey: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
 		Dial: func(grant *wire.DepotGrant, _ bool) outputupload.Storage {
-			return depot.NewWriter(grant, depot.Route{})
+			return depot.NewSlotWriter(grant, depot.Route{})
 		}}
 
 	b.uploads.Init()

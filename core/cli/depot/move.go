@@ -80,7 +80,7 @@ func (m *depotMove) copyReleasesAndRecords(ctx context.Context) error {
 		From: from.Shelf(string(v.Chain.Identity)),
 		To:   to.Shelf(string(v.Chain.Identity)),
 		Reserve: func() (depot.Reservation, error) {
-			need := depot.ReserveOptions{Until: time.Now().Add(copyReservationLifetime), SlotLimitBytes: depot.MaxObject}
+			need := depot.ReserveOptions{Until: time.Now().Add(copyReservationLifetime), SlotLimitBytes: depot.MaxObjectBytes}
 			return batch.Reserve(ctx, batchcmd.NewStderrPrinter(m.call.Call), to, m.signingKey, need)
 		},
 		FreeBytes:    func() int64 { return freeBytes(ctx, to) },

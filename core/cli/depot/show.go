@@ -123,12 +123,12 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	}
 
 	if u := doc.Usage; u != nil {
-		c.Stdout.Printf("used    %s\n", describeSpace(u.Space))
+		c.Stdout.Printf("used    %s\n", describeSpace(u.SpaceUsage))
 		if u.LowOnInodes {
 			c.Stdout.Printf("disk    running out of inodes\n")
 		}
-		for _, share := range u.Shares {
-			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.FilesSpace()))
+		for _, share := range u.KeyShares {
+			c.Stdout.Printf("share   %s: %s\n", share.HolderName, describeSpace(share.UsageWithDiskLimit()))
 		}
 	}
 
@@ -140,7 +140,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	return err
 }
 
-func describeSpace(s depot.Space) string {
+func describeSpace(s depot.SpaceUsage) string {
 	return fmt.Sprintf("%s of %s (%d%%); %s left for files",
 		printable.Size(s.UsedBytes), printable.Size(s.LimitBytes), s.UsedPercent(), printable.Size(max(s.FilesLimitBytes-s.UsedBytes, 0)))
 }

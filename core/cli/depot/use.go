@@ -192,7 +192,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	reservation, err := batch.Reserve(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObject})
+	reservation, err := batch.Reserve(ctx, batchcmd.NewStderrPrinter(c.Call), d, key, depot.ReserveOptions{Until: time.Now().Add(2 * time.Hour), SlotLimitBytes: depot.MaxObjectBytes})
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 		return err
 	}
 
-	writer := depot.NewWriter(&grant, d.Route)
+	writer := depot.NewSlotWriter(&grant, d.Route)
 	defer writer.Close()
 
 	if err := s3.RetryWhileBusy(ctx, func() error { return writer.Put(ctx, object, data) }); err != nil {

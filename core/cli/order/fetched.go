@@ -201,7 +201,7 @@ func unpackFetchedArchive(ctx context.Context, source *follow.DepotReader, one *
 	}
 
 	failed := strings.Join(contents.Failures, "; ")
-	if failed != "" && contents.Files == 0 {
+	if failed != "" && contents.FileCount == 0 {
 		return "", fmt.Errorf("the machine could not pack any files: %s", failed)
 	}
 
@@ -217,7 +217,7 @@ func unpackFetchedArchive(ctx context.Context, source *follow.DepotReader, one *
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.SkippedPaths, ", "))
 	}
 
-	description = fmt.Sprintf("%s in %s", phrase.CountWithNoun(contents.Files, "file", "files"), dir)
+	description = fmt.Sprintf("%s in %s", phrase.CountWithNoun(contents.FileCount, "file", "files"), dir)
 	if failed != "" {
 		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, description)
 	}

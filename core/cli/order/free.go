@@ -80,7 +80,7 @@ func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOp
 
 // freeFetchedRun is the state of one fleet order free.
 type freeFetchedRun struct {
-	remover                depot.FetchedRemover
+	remover                depot.FetchedFilesRemover
 	depotReader            *follow.DepotReader
 	startedOrdersByMachine map[string][]wire.OrderRecord // the orders that started, by machine ID
 }

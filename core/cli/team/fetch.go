@@ -86,14 +86,14 @@ func (f *listFetcher) fromDepot(ctx context.Context, signKey string) error {
 	defer client.Close()
 
 	state, err := client.TeamState(ctx, f.knownLists.Head.Team)
-	if err != nil || !f.isMissingList(teamlist.Digest(state.List)) {
+	if err != nil || !f.isMissingList(teamlist.Digest(state.ListDigest)) {
 		return err
 	}
 
 	key := factory.TeamDeps(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
 
-	return f.collectUnknownLists(client.TeamChain(ctx, f.knownLists.Head.Team, func(message []byte) ([]byte, error) {
+	return f.collectUnknownLists(client.FetchMemberListChain(ctx, f.knownLists.Head.Team, func(message []byte) ([]byte, error) {
 		return key.Sign(message, wire.NamespaceDepotTeam)
 	}))
 }

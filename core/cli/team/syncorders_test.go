@@ -30,7 +30,7 @@ func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 // longChain returns each state of a team whose member lists are too large for one order, the oldest first.
 func longChain(t *testing.T) (states []*teamlist.InForce) {
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
-	teamKey, keyErr := depot.NewKey()
+	teamKey, keyErr := depot.NewAgeKey()
 	if err := errors.Join(signerErr, keyErr); err != nil {
 		t.Fatal(err)
 	}

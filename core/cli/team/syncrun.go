@@ -205,12 +205,12 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 		if state, err = client.TeamState(ctx, s.List.Team); err != nil {
 			return err
 		}
-		if !state.TakesSteps {
+		if !state.AcceptsListSteps {
 			return errors.New("depotd is too old for a team with this many member lists; update it")
 		}
 	}
 
-	for _, text := range s.UpdateMessages(teamlist.Digest(state.List)) {
+	for _, text := range s.UpdateMessages(teamlist.Digest(state.ListDigest)) {
 		if err := client.SendMemberList(ctx, text, sign); err != nil {
 			return err
 		}
@@ -225,7 +225,7 @@ func (s *syncRun) sendListToDepot(ctx context.Context) error {
 func (s *syncRun) needsListWithoutFiles(ctx context.Context, client *depot.BuiltIn) (bool, error) {
 	state, err := client.TeamState(ctx, s.List.Team)
 	switch {
-	case state.List == string(s.InForce.Head.Digest):
+	case state.ListDigest == string(s.InForce.Head.Digest):
 		return false, nil
 	case team.IsListPendingUpload(s.call.Factory.Dirs, s.InForce.Head): // the command ends by saying what still waits
 		return err == nil && fault.CodeOf(s.call.Factory.RetryUploadTeam(ctx, s.plane)) == factory.CodeUnstored, nil

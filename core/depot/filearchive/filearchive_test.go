@@ -154,7 +154,7 @@ func TestMeasureNamesWhatDoesNotTravel(t *testing.T) {
 		os.Symlink("../a", "app/tmp/inside"), os.Symlink("../outside", "app/up"), os.Symlink("/etc", "app/whole"),
 		os.WriteFile("app/ping", nil, 0o700)))
 
-	want := map[LostProperty][]string{LosesMode: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesTarget: {"app/up", "app/whole"}}
+	want := map[LostProperty][]string{LosesSpecialModeBits: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesLinkTarget: {"app/up", "app/whole"}}
 	if unix.Setxattr("app/ping", "security.capability", []byte{3: 2, 19: 0}, 0) == nil { // only root can
 		want[LosesCapabilities] = []string{"app/ping"}
 	}

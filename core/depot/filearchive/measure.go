@@ -16,16 +16,16 @@ type LostProperty string
 
 // Each LostProperty is a phrase for a warning.
 const (
-	LosesMode         LostProperty = "setuid, setgid and sticky bits are dropped"
-	LosesCapabilities LostProperty = "capabilities are dropped"
-	LosesHardLink     LostProperty = "hard links are sent as separate copies"
-	LosesTarget       LostProperty = "links that point outside the directory are sent without their targets"
+	LosesSpecialModeBits LostProperty = "setuid, setgid and sticky bits are dropped"
+	LosesCapabilities    LostProperty = "capabilities are dropped"
+	LosesHardLink        LostProperty = "hard links are sent as separate copies"
+	LosesLinkTarget      LostProperty = "links that point outside the directory are sent without their targets"
 )
 
 // PackEstimate describes what Packer.Add would pack.
 type PackEstimate struct {
-	Bytes       int64
-	PathsByLoss map[LostProperty][]string // the paths
+	ContentBytes int64
+	PathsByLoss  map[LostProperty][]string // the paths
 
 	entryCount    int
 	seenHardLinks map[[2]uint64]bool // the device and inode of each file with several names
@@ -55,9 +55,9 @@ func (s *PackEstimate) addTree(top string) error {
 
 		s.entryCount++
 		if info.Mode().IsRegular() {
-			s.Bytes += info.Size()
+			s.ContentBytes += info.Size()
 		}
-		if s.Bytes > MaxBytes || s.entryCount > MaxEntries {
+		if s.ContentBytes > MaxBytes || s.entryCount > MaxEntries {
 			return ErrTooLarge
 		}
 
@@ -72,10 +72,10 @@ func (s *PackEstimate) addTree(top string) error {
 
 func (s *PackEstimate) lossesOf(path, below string, info fs.FileInfo) (losses []LostProperty) {
 	if info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
-		losses = append(losses, LosesMode)
+		losses = append(losses, LosesSpecialModeBits)
 	}
 	if info.Mode().Type() == fs.ModeSymlink && linkEscapesTree(path, below) {
-		losses = append(losses, LosesTarget)
+		losses = append(losses, LosesLinkTarget)
 	}
 	if !info.Mode().IsRegular() {
 		return losses

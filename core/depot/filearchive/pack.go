@@ -36,8 +36,8 @@ func isTooDeep(name string) bool { return strings.Count(name, "/") >= MaxDepth }
 
 // The records of a PAX global header that say what is not in the archive.
 const (
-	recordSkipped = "FLEET.skipped"
-	recordFailed  = "FLEET.failed"
+	paxKeySkipped = "FLEET.skipped"
+	paxKeyFailed  = "FLEET.failed"
 )
 
 // Packer writes one archive.
@@ -126,7 +126,7 @@ func (p *Packer) RecordFailure(err error) error {
 		return err
 	}
 	p.OnFailure(err)
-	return p.writePAXRecord(recordFailed, err.Error())
+	return p.writePAXRecord(paxKeyFailed, err.Error())
 }
 
 // Close ends the archive.
@@ -162,7 +162,7 @@ func (p *Packer) add(path, name string, info fs.FileInfo) error {
 		return fmt.Errorf("%s is neither a regular file nor a directory", path)
 	}
 
-	return p.writePAXRecord(recordSkipped, path)
+	return p.writePAXRecord(paxKeySkipped, path)
 }
 
 func (p *Packer) writeHeader(header *tar.Header, kind byte) error {

@@ -8,15 +8,15 @@ import (
 	"os"
 )
 
-// Contents describes an archive that was unpacked. The texts come from the archive's author, and are not escaped.
-type Contents struct {
-	Files        int
+// UnpackSummary describes an archive that was unpacked. The texts come from the archive's author, and are not escaped.
+type UnpackSummary struct {
+	FileCount    int
 	Bytes        int64
 	SkippedPaths []string // the first paths that were left out because of their kind
 	Failures     []string // the first reasons why a file is missing or incomplete
 }
 
-// Limits of each list in Contents.
+// Limits of each list in UnpackSummary.
 const (
 	maxNotes    = 20
 	maxNoteSize = 1 << 10
@@ -25,12 +25,12 @@ const (
 // Unpack creates the archive's entries in an empty directory. Only if the archive is "trusted" does it accept symbolic
 // links, and give the entries their modes whatever the umask. It reads r to its end, so that the reader can say
 // if something is missing.
-func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
+func Unpack(r io.Reader, dir string, trusted bool) (UnpackSummary, error) {
 	return unpack(r, dir, trusted, MaxEntries)
 }
 
-func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, error) {
-	var contents Contents
+func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (UnpackSummary, error) {
+	var contents UnpackSummary
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return contents, err
@@ -63,8 +63,8 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		case !trusted && isTooDeep(header.Name):
 			err = errTooDeep
 		case header.Typeflag == tar.TypeXGlobalHeader:
-			contents.SkippedPaths = appendNote(contents.SkippedPaths, header.PAXRecords[recordSkipped])
-			contents.Failures = appendNote(contents.Failures, header.PAXRecords[recordFailed])
+			contents.SkippedPaths = appendCappedNote(contents.SkippedPaths, header.PAXRecords[paxKeySkipped])
+			contents.Failures = appendCappedNote(contents.Failures, header.PAXRecords[paxKeyFailed])
 		case header.Typeflag == tar.TypeDir:
 			mode |= 0o700
 			err = root.Mkdir(header.Name, mode)
@@ -75,7 +75,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		case header.Size > MaxBytes-contents.Bytes:
 			err = ErrTooLarge
 		default:
-			contents.Files++
+			contents.FileCount++
 			contents.Bytes += header.Size
 			mode |= 0o400
 			err = createFile(root, header.Name, mode, archive)
@@ -91,7 +91,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 	return contents, ErrTooLarge
 }
 
-func appendNote(notes []string, text string) []string {
+func appendCappedNote(notes []string, text string) []string {
 	if text == "" || len(notes) == maxNotes {
 		return notes
 	}

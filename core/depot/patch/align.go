@@ -12,21 +12,21 @@ import (
 // A wrong guess makes the patch larger, but never incorrect.
 
 const (
-	minChunk = 2 << 10
-	maxChunk = 64 << 10
-	// boundaryBits makes a chunk end about 4 KiB after minChunk.
+	minChunkBytes = 2 << 10
+	maxChunkBytes = 64 << 10
+	// boundaryBits makes a chunk end about 4 KiB after minChunkBytes.
 	boundaryBits = 12
 	// minMovedBytes is how many bytes must have moved together before the window follows them.
 	minMovedBytes = 256 << 10
-	// repeatedChunk is the position of a chunk that occurs more than once, and so cannot show where content came from.
-	repeatedChunk = -1
+	// repeatedChunkOffset is the position of a chunk that occurs more than once, and so cannot show where content came from.
+	repeatedChunkOffset = -1
 )
 
 // shiftedRange is a range of a file whose content was about `shift` bytes later in the file's old version.
-type shiftedRange struct{ from, to, shift int64 }
+type shiftedRange struct{ from, to, shiftToBase int64 }
 
-func (s shiftedRange) coversShift(shift int64) bool {
-	return max(shift-s.shift, s.shift-shift) <= windowMargin/2
+func (s shiftedRange) isNearShift(shift int64) bool {
+	return max(shift-s.shiftToBase, s.shiftToBase-shift) <= windowMargin/2
 }
 
 // findShiftedRanges divides the current version of a file into shifted ranges.
@@ -41,7 +41,7 @@ func findShiftedRanges(ctx context.Context, old, current *io.SectionReader) ([]s
 	err := eachChunk(ctx, old, func(at int64, chunk []byte) {
 		key := maphash.Bytes(seed, chunk)
 		if _, seen := positions[key]; seen {
-			at = repeatedChunk
+			at = repeatedChunkOffset
 		}
 		positions[key] = at
 	})
@@ -52,7 +52,7 @@ func findShiftedRanges(ctx context.Context, old, current *io.SectionReader) ([]s
 	// Without evidence that content has moved, assume that it has not: a relinked program has few equal chunks.
 	var supportedTo int64
 	endUnsupported := func(at int64) {
-		if last := &stretches[len(stretches)-1]; last.shift != 0 && at-supportedTo > minMovedBytes {
+		if last := &stretches[len(stretches)-1]; last.shiftToBase != 0 && at-supportedTo > minMovedBytes {
 			last.to = supportedTo
 			stretches = append(stretches, shiftedRange{from: supportedTo, to: current.Size()})
 		}
@@ -62,19 +62,19 @@ func findShiftedRanges(ctx context.Context, old, current *io.SectionReader) ([]s
 	moved := 0 // bytes that support the candidate
 	err = eachChunk(ctx, current, func(at int64, chunk []byte) {
 		was, found := positions[maphash.Bytes(seed, chunk)]
-		if !found || was == repeatedChunk {
+		if !found || was == repeatedChunkOffset {
 			return
 		}
 
 		endUnsupported(at)
 		last := &stretches[len(stretches)-1]
 		switch shift := was - at; {
-		case last.coversShift(shift):
+		case last.isNearShift(shift):
 			moved = 0
-		case moved > 0 && candidate.coversShift(shift):
+		case moved > 0 && candidate.isNearShift(shift):
 			moved += len(chunk)
 		default:
-			candidate = shiftedRange{from: at, to: current.Size(), shift: shift}
+			candidate = shiftedRange{from: at, to: current.Size(), shiftToBase: shift}
 			moved = len(chunk)
 		}
 
@@ -93,9 +93,9 @@ func findShiftedRanges(ctx context.Context, old, current *io.SectionReader) ([]s
 }
 
 func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk []byte)) error {
-	reader := bufio.NewReaderSize(file, 4*maxChunk)
+	reader := bufio.NewReaderSize(file, 4*maxChunkBytes)
 	for at := int64(0); ctx.Err() == nil; {
-		data, err := reader.Peek(maxChunk)
+		data, err := reader.Peek(maxChunkBytes)
 		if err != nil && err != io.EOF {
 			return err
 		}
@@ -103,7 +103,7 @@ func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk [
 			return nil
 		}
 
-		n := chunkLength(data)
+		n := nextChunkBoundary(data)
 		visit(at, data[:n])
 		reader.Discard(n) // cannot fail after Peek
 		at += int64(n)
@@ -112,11 +112,11 @@ func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk [
 	return ctx.Err()
 }
 
-// chunkLength returns the first point at which a rolling hash of the last 64 bytes starts with boundaryBits zeros.
-func chunkLength(data []byte) int {
+// nextChunkBoundary returns the first point at which a rolling hash of the last 64 bytes starts with boundaryBits zeros.
+func nextChunkBoundary(data []byte) int {
 	const multiplier = 0x9e3779b97f4a7c16 // twice an odd number, so a byte leaves the hash after 64 steps
 	var hash uint64
-	for i := minChunk; i < len(data); i++ {
+	for i := minChunkBytes; i < len(data); i++ {
 		hash = (hash + uint64(data[i]) + 1) * multiplier
 		if hash>>(64-boundaryBits) == 0 {
 			return i + 1

@@ -16,8 +16,8 @@ import (
 
 const (
 	// blockSize is the unit in which Make compares two files at the same position.
-	blockSize = 4 << 10
-	tarBlock  = 512
+	blockSize    = 4 << 10
+	tarBlockSize = 512
 )
 
 // ErrTooDifferent means that a patch would have more than half the size of its archive.
@@ -41,15 +41,15 @@ func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) 
 		level = zstd.SpeedBetterCompression
 	}
 
-	m := &patchWriter{patch: patch, base: base, target: target, remainingBytes: target.Size() / 2,
-		baseBuf: make([]byte, maxNewBytes), targetBuf: make([]byte, maxNewBytes), dictionary: make([]byte, maxDictionary)}
+	m := &patchWriter{patch: patch, base: base, target: target, remainingPatchBudget: target.Size() / 2,
+		baseBuf: make([]byte, maxLiteralBytes), targetBuf: make([]byte, maxLiteralBytes), dictionary: make([]byte, maxDictionary)}
 	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(level), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
 		return err
 	}
 
 	for _, e := range entries {
-		if err := m.addEntry(ctx, byPath[e.path], e.span); err != nil {
+		if err := m.diffEntry(ctx, byPath[e.path], e.span); err != nil {
 			return err
 		}
 	}
@@ -57,21 +57,21 @@ func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) 
 	return m.writePiece()
 }
 
-// entry is the range of one path in an archive, with its header and padding.
-type entry struct {
+// tarEntry is the range of one path in an archive, with its header and padding.
+type tarEntry struct {
 	path string
 	span
 }
 
 // entriesOf returns entries that cover the whole archive. The last entry is the end marker, and has no path.
-func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
+func entriesOf(archive *io.SectionReader) (entries []tarEntry, _ error) {
 	source := io.NewSectionReader(archive, 0, archive.Size())
 	reader := tar.NewReader(source)
 	var start int64
 	for len(entries) <= filearchive.MaxEntries {
 		h, err := reader.Next()
 		if err == io.EOF {
-			return append(entries, entry{span: span{start, max(archive.Size()-start, 0)}}), nil
+			return append(entries, tarEntry{span: span{start, max(archive.Size()-start, 0)}}), nil
 		}
 		if err != nil {
 			return nil, err
@@ -82,8 +82,8 @@ func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
 			return nil, tar.ErrHeader
 		}
 
-		end := content + (h.Size+tarBlock-1)/tarBlock*tarBlock
-		entries = append(entries, entry{h.Name, span{start, end - start}})
+		end := content + (h.Size+tarBlockSize-1)/tarBlockSize*tarBlockSize
+		entries = append(entries, tarEntry{h.Name, span{start, end - start}})
 		start = end
 	}
 
@@ -102,31 +102,31 @@ func (s span) readerIn(archive io.ReaderAt) *io.SectionReader {
 
 // patchWriter collects one piece at a time.
 type patchWriter struct {
-	patch          io.Writer
-	base, target   io.ReaderAt
-	remainingBytes int64 // how many more bytes the patch may have
-	encoder        *zstd.Encoder
+	patch                io.Writer
+	base, target         io.ReaderAt
+	remainingPatchBudget int64 // how many more bytes the patch may have
+	encoder              *zstd.Encoder
 
-	steps, dictionaryWindows []span
-	windowBytes              int64
-	newBytes                 []byte
+	copySteps, dictionaryWindows []span
+	windowBytes                  int64
+	literalBytes                 []byte
 
 	baseBuf, targetBuf, dictionary []byte // buffers
 }
 
-// addEntry describes one entry of the target. "old" is empty if the base does not contain its path.
-func (m *patchWriter) addEntry(ctx context.Context, old, current span) error {
+// diffEntry describes one entry of the target. "old" is empty if the base does not contain its path.
+func (m *patchWriter) diffEntry(ctx context.Context, old, current span) error {
 	stretches, err := findShiftedRanges(ctx, old.readerIn(m.base), current.readerIn(m.target))
 	if err != nil {
 		return err
 	}
 
 	for _, s := range stretches {
-		for at := s.from; at < s.to; at += maxNewBytes {
+		for at := s.from; at < s.to; at += maxLiteralBytes {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := m.addRange(old, current.slice(at, min(at+maxNewBytes, s.to)), at+s.shift); err != nil {
+			if err := m.diffRange(old, current.slice(at, min(at+maxLiteralBytes, s.to)), at+s.shiftToBase); err != nil {
 				return err
 			}
 		}
@@ -134,8 +134,8 @@ func (m *patchWriter) addEntry(ctx context.Context, old, current span) error {
 	return nil
 }
 
-// addRange describes up to maxNewBytes bytes of the target, by comparing them with the old entry from position "at".
-func (m *patchWriter) addRange(old, part span, at int64) error {
+// diffRange describes up to maxLiteralBytes bytes of the target, by comparing them with the old entry from position "at".
+func (m *patchWriter) diffRange(old, part span, at int64) error {
 	opposite := old.slice(at, at+part.Length)
 	before, err := readSpan(m.baseBuf, m.base, opposite)
 	if err != nil {
@@ -154,7 +154,7 @@ func (m *patchWriter) addRange(old, part span, at int64) error {
 		changed = len(after)
 	}
 
-	if !m.hasRoom(changed, window) {
+	if !m.pieceHasRoom(changed, window) {
 		if err := m.writePiece(); err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func (m *patchWriter) addRange(old, part span, at int64) error {
 		m.windowBytes += window.Length
 	}
 
-	m.addBlocks(before, after, opposite.Offset)
+	m.diffBlocks(before, after, opposite.Offset)
 	return nil
 }
 
@@ -174,19 +174,19 @@ func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
 	return buffer[:s.Length], err
 }
 
-func (m *patchWriter) hasRoom(newBytes int, window span) bool {
-	bytesFit := len(m.newBytes)+newBytes <= maxNewBytes && m.windowBytes+window.Length <= maxDictionary
-	spansFit := len(m.steps)+maxNewBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
+func (m *patchWriter) pieceHasRoom(newBytes int, window span) bool {
+	bytesFit := len(m.literalBytes)+newBytes <= maxLiteralBytes && m.windowBytes+window.Length <= maxDictionary
+	spansFit := len(m.copySteps)+maxLiteralBytes/blockSize <= maxSpans && len(m.dictionaryWindows) < maxSpans
 	return bytesFit && spansFit
 }
 
-// addBlocks takes each unchanged block from the base, where "before" begins at the offset.
-func (m *patchWriter) addBlocks(before, after []byte, offset int64) {
+// diffBlocks takes each unchanged block from the base, where "before" begins at the offset.
+func (m *patchWriter) diffBlocks(before, after []byte, offset int64) {
 	for block := range slices.Chunk(after, blockSize) {
 		step := span{offset, int64(len(block))}
 		if !bytes.HasPrefix(before, block) {
-			step.Offset = fromFrame
-			m.newBytes = append(m.newBytes, block...)
+			step.Offset = literalOffset
+			m.literalBytes = append(m.literalBytes, block...)
 		}
 		m.addStep(step)
 		before = before[min(len(block), len(before)):]
@@ -195,46 +195,46 @@ func (m *patchWriter) addBlocks(before, after []byte, offset int64) {
 }
 
 func (m *patchWriter) addStep(step span) {
-	if len(m.steps) > 0 {
-		last := &m.steps[len(m.steps)-1]
-		bothNew := last.Offset == fromFrame && step.Offset == fromFrame
-		adjacent := last.Offset != fromFrame && last.end() == step.Offset
+	if len(m.copySteps) > 0 {
+		last := &m.copySteps[len(m.copySteps)-1]
+		bothNew := last.Offset == literalOffset && step.Offset == literalOffset
+		adjacent := last.Offset != literalOffset && last.end() == step.Offset
 		if bothNew || adjacent {
 			last.Length += step.Length
 			return
 		}
 	}
-	m.steps = append(m.steps, step)
+	m.copySteps = append(m.copySteps, step)
 }
 
 func (m *patchWriter) writePiece() error {
-	frame, err := m.compress()
+	frame, err := m.compressLiterals()
 	if err != nil {
 		return err
 	}
 
 	var piece bytes.Buffer // a write to it cannot fail
-	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.steps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
-	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.dictionaryWindows))
+	binary.Write(&piece, binary.BigEndian, pieceHeader{uint32(len(m.copySteps)), uint32(len(m.dictionaryWindows)), uint32(len(frame))})
+	binary.Write(&piece, binary.BigEndian, slices.Concat(m.copySteps, m.dictionaryWindows))
 	piece.Write(frame)
 
-	m.remainingBytes -= int64(piece.Len())
-	if m.remainingBytes < 0 {
+	m.remainingPatchBudget -= int64(piece.Len())
+	if m.remainingPatchBudget < 0 {
 		return ErrTooDifferent
 	}
 
-	m.steps = nil
+	m.copySteps = nil
 	m.dictionaryWindows = nil
 	m.windowBytes = 0
-	m.newBytes = m.newBytes[:0]
+	m.literalBytes = m.literalBytes[:0]
 	_, err = piece.WriteTo(m.patch)
 	return err
 }
 
-// compress returns the frame of the piece.
-func (m *patchWriter) compress() ([]byte, error) {
-	dictionary, err := readWindows(m.dictionary, m.base, m.dictionaryWindows)
-	if err != nil || len(m.newBytes) == 0 {
+// compressLiterals returns the frame of the piece.
+func (m *patchWriter) compressLiterals() ([]byte, error) {
+	dictionary, err := readDictionary(m.dictionary, m.base, m.dictionaryWindows)
+	if err != nil || len(m.literalBytes) == 0 {
 		return nil, err
 	}
 
@@ -243,7 +243,7 @@ func (m *patchWriter) compress() ([]byte, error) {
 		return nil, err
 	}
 
-	if _, err := m.encoder.Write(m.newBytes); err != nil {
+	if _, err := m.encoder.Write(m.literalBytes); err != nil {
 		return nil, err
 	}
 

@@ -32,23 +32,23 @@ import (
 
 // Limits of one piece.
 const (
-	maxNewBytes   = 4 << 20 // bytes
-	windowMargin  = 1 << 20 // how far a window reaches beyond its new bytes, on each side
-	maxDictionary = maxNewBytes + 2*windowMargin
-	maxFrame      = maxNewBytes + 64<<10
-	maxSpans      = 16 << 10 // of the steps, and of the windows
+	maxLiteralBytes = 4 << 20 // bytes
+	windowMargin    = 1 << 20 // how far a window reaches beyond its new bytes, on each side
+	maxDictionary   = maxLiteralBytes + 2*windowMargin
+	maxFrame        = maxLiteralBytes + 64<<10
+	maxSpans        = 16 << 10 // of the steps, and of the windows
 	// zstdWindow lets the last new byte refer to the first byte of the dictionary.
 	zstdWindow = 16 << 20
 )
 
 const dictionaryID = 1
 
-type pieceHeader struct{ Steps, Windows, FrameBytes uint32 }
+type pieceHeader struct{ StepCount, WindowCount, FrameBytes uint32 }
 
-// span is a range of an archive. In a step, the offset can be fromFrame.
+// span is a range of an archive. In a step, the offset can be literalOffset.
 type span struct{ Offset, Length int64 }
 
-const fromFrame = -1
+const literalOffset = -1
 
 func (s span) end() int64 { return s.Offset + s.Length }
 
@@ -71,8 +71,8 @@ func Main(base string, stdin io.Reader, stdout, stderr io.Writer) int {
 
 // Apply writes the archive that a patch describes.
 func Apply(result io.Writer, base io.ReaderAt, patch io.Reader) error {
-	a := &applier{base: base, patch: bufio.NewReader(patch), result: result, buffer: make([]byte, 64<<10),
-		dictionary: make([]byte, maxDictionary), frame: make([]byte, maxFrame), newBytes: make([]byte, maxFrame)}
+	a := &applier{base: base, patch: bufio.NewReader(patch), result: result, copyBuf: make([]byte, 64<<10),
+		dictionary: make([]byte, maxDictionary), compressedFrame: make([]byte, maxFrame), literalBytes: make([]byte, maxFrame)}
 	var err error
 	a.decoder, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(zstdWindow))
 	if err != nil {
@@ -97,7 +97,7 @@ type applier struct {
 	result  io.Writer
 	decoder *zstd.Decoder
 
-	dictionary, frame, newBytes, buffer []byte
+	dictionary, compressedFrame, literalBytes, copyBuf []byte
 }
 
 func (a *applier) applyPiece() error {
@@ -105,21 +105,21 @@ func (a *applier) applyPiece() error {
 	if err := binary.Read(a.patch, binary.BigEndian, &h); err != nil {
 		return err
 	}
-	if h.Steps > maxSpans || h.Windows > maxSpans || h.FrameBytes > maxFrame {
+	if h.StepCount > maxSpans || h.WindowCount > maxSpans || h.FrameBytes > maxFrame {
 		return errDamaged
 	}
 
-	spans := make([]span, h.Steps+h.Windows)
+	spans := make([]span, h.StepCount+h.WindowCount)
 	if err := binary.Read(a.patch, binary.BigEndian, spans); err != nil {
 		return err
 	}
 
-	added, err := a.readFrame(h.FrameBytes, spans[h.Steps:])
+	added, err := a.decodeLiterals(h.FrameBytes, spans[h.StepCount:])
 	if err != nil {
 		return err
 	}
 
-	for _, step := range spans[:h.Steps] {
+	for _, step := range spans[:h.StepCount] {
 		switch {
 		case step.Length <= 0:
 			err = errDamaged
@@ -139,14 +139,14 @@ func (a *applier) applyPiece() error {
 	return nil
 }
 
-// readFrame returns the new bytes of a piece.
-func (a *applier) readFrame(size uint32, windows []span) ([]byte, error) {
-	frame := a.frame[:size]
+// decodeLiterals returns the new bytes of a piece.
+func (a *applier) decodeLiterals(size uint32, windows []span) ([]byte, error) {
+	frame := a.compressedFrame[:size]
 	if _, err := io.ReadFull(a.patch, frame); err != nil {
 		return nil, err
 	}
 
-	dictionary, err := readWindows(a.dictionary, a.base, windows)
+	dictionary, err := readDictionary(a.dictionary, a.base, windows)
 	if err != nil {
 		return nil, err
 	}
@@ -155,12 +155,12 @@ func (a *applier) readFrame(size uint32, windows []span) ([]byte, error) {
 		return nil, err
 	}
 
-	return a.decoder.DecodeAll(frame, a.newBytes[:0])
+	return a.decoder.DecodeAll(frame, a.literalBytes[:0])
 }
 
 func (a *applier) copyFromBase(s span) error {
 	for s.Length > 0 {
-		part := a.buffer[:min(s.Length, int64(len(a.buffer)))]
+		part := a.copyBuf[:min(s.Length, int64(len(a.copyBuf)))]
 		if _, err := a.base.ReadAt(part, s.Offset); err != nil {
 			return fmt.Errorf("cannot read the base: %w", err)
 		}
@@ -174,8 +174,8 @@ func (a *applier) copyFromBase(s span) error {
 	return nil
 }
 
-// readWindows returns the dictionary of a piece, in the buffer.
-func readWindows(buffer []byte, base io.ReaderAt, windows []span) ([]byte, error) {
+// readDictionary returns the dictionary of a piece, in the buffer.
+func readDictionary(buffer []byte, base io.ReaderAt, windows []span) ([]byte, error) {
 	rest := buffer
 	for _, w := range windows {
 		if w.Length <= 0 || w.Length > int64(len(rest)) {

@@ -131,7 +131,7 @@ func TestUnrelatedFilesGetNoPatch(t *testing.T) {
 }
 
 func TestMemoryDoesNotGrowWithArchive(t *testing.T) {
-	data := random(1, maxNewBytes)
+	data := random(1, maxLiteralBytes)
 	base := files{"app": data}.archive()
 	patch := bytes.Repeat(roundTrip(t, base, files{"app": data[1:]}.archive()), 64)
 	var before, after runtime.MemStats

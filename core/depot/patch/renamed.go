@@ -18,15 +18,15 @@ func similarityKeys(name string) []string {
 
 // matchBaseEntries returns the part of the base with which to compare each path of the target. A wrong guess only makes the
 // patch larger.
-func matchBaseEntries(base, target []entry) map[string]span {
+func matchBaseEntries(base, target []tarEntry) map[string]span {
 	stays := map[string]bool{}
 	for _, e := range target {
 		stays[e.path] = true
 	}
 
 	byPath := map[string]span{}
-	removed := map[string][]span{} // by likeness, with the shortest first
-	for _, e := range slices.SortedStableFunc(slices.Values(base), func(a, b entry) int { return cmp.Compare(a.Length, b.Length) }) {
+	removed := map[string][]span{} // by similarity key, with the shortest first
+	for _, e := range slices.SortedStableFunc(slices.Values(base), func(a, b tarEntry) int { return cmp.Compare(a.Length, b.Length) }) {
 		if stays[e.path] {
 			byPath[e.path] = e.span
 			continue

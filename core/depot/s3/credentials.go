@@ -34,31 +34,31 @@ func newAWSKeys(id, secretKey, token string, expires time.Time) awsKeys {
 
 func (k awsKeys) isComplete() bool { return k.accessKeyID != "" && k.secret.Reveal() != "" }
 
-// profile is the selected profile of the AWS tools.
-type profile struct {
+// awsProfile is the selected profile of the AWS tools.
+type awsProfile struct {
 	name          string
-	files         []string          // the configuration, and then the credentials, which take precedence
+	searchedFiles []string          // the configuration, and then the credentials, which take precedence
 	settings      map[string]string // nil if no file has the profile
 	keySourceFile string            // the file that says how to get the keys, if the library can follow it
-	endpoint      string            // the endpoint_url that is only for S3
+	s3Endpoint    string            // the endpoint_url that is only for S3
 }
 
-func readProfile(getenv func(string) string) (profile, error) {
+func readProfile(getenv func(string) string) (awsProfile, error) {
 	for _, variable := range []string{"AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"} {
 		value := getenv(variable)
 		isJWT := strings.HasPrefix(value, "eyJ")
 		if isJWT || strings.Contains(value, "\n") { // later errors would quote the value
-			return profile{}, fmt.Errorf("%s must be a file path, not the file's contents", variable)
+			return awsProfile{}, fmt.Errorf("%s must be a file path, not the file's contents", variable)
 		}
 	}
 
 	dir := filepath.Join(cmp.Or(getenv("HOME"), "/"), ".aws")
-	p := profile{name: cmp.Or(getenv("AWS_PROFILE"), "default"), files: []string{
+	p := awsProfile{name: cmp.Or(getenv("AWS_PROFILE"), "default"), searchedFiles: []string{
 		cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(dir, "config")),
 		cmp.Or(getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials")),
 	}}
 
-	for _, path := range p.files {
+	for _, path := range p.searchedFiles {
 		file, err := ini.LoadSources(ini.LoadOptions{SkipUnrecognizableLines: true, AllowNestedValues: true}, path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -70,12 +70,12 @@ func readProfile(getenv func(string) string) (profile, error) {
 		for _, name := range []string{p.name, "profile " + p.name} {
 			if section, err := file.GetSection(name); err == nil {
 				p.mergeSettings(path, section.KeysHash())
-				p.endpoint = cmp.Or(s3EndpointIn(section), p.endpoint)
+				p.s3Endpoint = cmp.Or(s3EndpointIn(section), p.s3Endpoint)
 			}
 		}
 
 		if section, err := file.GetSection("services " + p.settings["services"]); err == nil {
-			p.endpoint = cmp.Or(s3EndpointIn(section), p.endpoint)
+			p.s3Endpoint = cmp.Or(s3EndpointIn(section), p.s3Endpoint)
 		}
 	}
 
@@ -93,7 +93,7 @@ func s3EndpointIn(section *ini.Section) string {
 }
 
 // tokenExpiry returns the time that a login tool has written beside a session token, or zero. AWS defines no such setting.
-func (p *profile) tokenExpiry() time.Time {
+func (p *awsProfile) tokenExpiry() time.Time {
 	for _, name := range []string{"aws_credential_expiration", "aws_session_expiration", "aws_expiration", "x_security_token_expires", "expiration"} {
 		for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02 15:04:05Z07:00", time.DateTime} {
 			if end, err := time.Parse(layout, p.settings[name]); err == nil {
@@ -104,7 +104,7 @@ func (p *profile) tokenExpiry() time.Time {
 	return time.Time{}
 }
 
-func (p *profile) mergeSettings(path string, settings map[string]string) {
+func (p *awsProfile) mergeSettings(path string, settings map[string]string) {
 	if p.settings == nil {
 		p.settings = map[string]string{}
 	}
@@ -118,21 +118,21 @@ func (p *profile) mergeSettings(path string, settings map[string]string) {
 
 // Region returns the region that the AWS tools would use.
 func Region(getenv func(string) string) string {
-	p, _ := readProfile(getenv) // findKeys reports the error if it needs the profile
+	p, _ := readProfile(getenv) // findAWSKeys reports the error if it needs the profile
 	return cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), p.settings["region"], "us-east-1")
 }
 
 // Endpoint returns the URL that the AWS tools would use for S3, or "" for that of AWS.
 func Endpoint(getenv func(string) string) string {
-	p, _ := readProfile(getenv) // findKeys reports the error if it needs the profile
+	p, _ := readProfile(getenv) // findAWSKeys reports the error if it needs the profile
 	if strings.EqualFold(cmp.Or(getenv("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"), p.settings["ignore_configured_endpoint_urls"]), "true") {
 		return ""
 	}
-	return cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), p.endpoint, p.settings["endpoint_url"])
+	return cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), p.s3Endpoint, p.settings["endpoint_url"])
 }
 
-// findKeys returns the credentials. AWS_CREDENTIAL_EXPIRATION counts for each session token that has no end of its own.
-func findKeys(getenv func(string) string) (awsKeys, error) {
+// findAWSKeys returns the credentials. AWS_CREDENTIAL_EXPIRATION counts for each session token that has no end of its own.
+func findAWSKeys(getenv func(string) string) (awsKeys, error) {
 	k, err := keysFromFirstSource(getenv)
 	end := getenv("AWS_CREDENTIAL_EXPIRATION")
 	if err != nil || end == "" || k.sessionToken.Reveal() == "" || !k.expiresAt.IsZero() {
@@ -157,7 +157,7 @@ func keysFromFirstSource(getenv func(string) string) (awsKeys, error) {
 	}
 	if p.settings == nil && getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" {
 		return k, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s",
-			p.name, strings.Join(p.files, " or "))
+			p.name, strings.Join(p.searchedFiles, " or "))
 	}
 
 	if p.keySourceFile != "" && p.settings["role_arn"] == "" { // the library would ignore the role
@@ -178,7 +178,7 @@ func keysFromFirstSource(getenv func(string) string) (awsKeys, error) {
 }
 
 // keysFromProfile lets the library follow a profile. It may run the profile's credential_process, and cannot be cancelled.
-func keysFromProfile(p profile) (awsKeys, error) {
+func keysFromProfile(p awsProfile) (awsKeys, error) {
 	type keysResult struct {
 		keys awsKeys
 		err  error
@@ -193,14 +193,14 @@ func keysFromProfile(p profile) (awsKeys, error) {
 	select {
 	case a := <-answered:
 		return a.keys, a.err
-	case <-time.After(awsTimeout):
+	case <-time.After(credentialCommandTimeout):
 		return awsKeys{}, context.DeadlineExceeded
 	}
 }
 
 const (
-	awsTimeout   = 2 * time.Minute // aws may ask for a one-time code
-	maxAWSOutput = 64 << 10
+	credentialCommandTimeout = 2 * time.Minute // aws may ask for a one-time code
+	maxAWSOutput             = 64 << 10
 )
 
 // limitedBuffer drops what exceeds maxAWSOutput.
@@ -212,7 +212,7 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 }
 
 func keysFromAWSCLI(getenv func(string) string) (awsKeys, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), awsTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), credentialCommandTimeout)
 	defer cancel()
 
 	var stdout, stderr limitedBuffer

@@ -71,7 +71,7 @@ func TestProfilesAreFound(t *testing.T) {
 	useFakeHome(t)
 	for name, id := range map[string]string{"": "from-credentials", "static": "from-config", "process": "from-process", "role": "from-aws", "sso": "from-aws"} {
 		t.Setenv("AWS_PROFILE", name)
-		k, err := findKeys(os.Getenv)
+		k, err := findAWSKeys(os.Getenv)
 		if err != nil || k.accessKeyID != id {
 			t.Errorf("%q: want %s, got %s, %v", name, id, k.accessKeyID, err)
 		}
@@ -82,7 +82,7 @@ func TestProfilesAreFound(t *testing.T) {
 
 	for name, want := range map[string]string{"expired": "Token has expired", "unknown": "set AWS_ACCESS_KEY_ID"} {
 		t.Setenv("AWS_PROFILE", name)
-		if _, err := findKeys(os.Getenv); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := findAWSKeys(os.Getenv); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: want %q, got %v", name, want, err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestTokenInProfileHasAnEnd(t *testing.T) {
 	} {
 		text := "[default]\naws_access_key_id = a\naws_secret_access_key = s\naws_session_token = t\n" + line
 		must(t, os.WriteFile(os.Getenv("HOME")+"/.aws/credentials", []byte(text), 0o600))
-		if k, err := findKeys(os.Getenv); err != nil || k.expiresAt.Year() != year {
+		if k, err := findAWSKeys(os.Getenv); err != nil || k.expiresAt.Year() != year {
 			t.Errorf("%q: got %v, %v", line, k.expiresAt, err)
 		}
 	}

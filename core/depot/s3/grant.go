@@ -26,14 +26,14 @@ type reservation struct {
 
 func (r *reservation) Until() time.Time { return r.expiresAt }
 
-// lifetime returns how long a URL that is signed now must last. The library drops the fraction of a second from the lifetime
+// urlLifetime returns how long a URL that is signed now must last. The library drops the fraction of a second from the lifetime
 // and from the time of signing.
-func (r *reservation) lifetime() time.Duration {
+func (r *reservation) urlLifetime() time.Duration {
 	return min(time.Until(r.expiresAt)+2*time.Second, maxURLLifetime)
 }
 
 func (r *reservation) ObjectURL(o depot.Object) (string, error) {
-	objectURL, err := r.bucket.presign(o, r.lifetime())
+	objectURL, err := r.bucket.presignGet(o, r.urlLifetime())
 	if err != nil {
 		return "", err
 	}
@@ -47,8 +47,8 @@ func (r *reservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant
 	return r.postFormGrant(slot, time.Now())
 }
 
-// PostFormGrant returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
-func PostFormGrant(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
+// FallbackFormGrant returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
+func FallbackFormGrant(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
 	r, isBucket := reserved.(*reservation)
 	if !isBucket || r.bucket.UploadMethod == UploadByPut {
 		return grant, false
@@ -78,8 +78,8 @@ func (r *reservation) postFormGrant(slot depot.Slot, signedAt time.Time) (wire.D
 	}
 
 	conditions := [][]any{
-		{"starts-with", "$key", b.prefix() + path.Dir(depot.Object{Slot: slot}.Name()) + "/"},
-		{"content-length-range", 1, depot.MaxObject},
+		{"starts-with", "$key", b.slotKeyPrefix() + path.Dir(depot.Object{Slot: slot}.Name()) + "/"},
+		{"content-length-range", 1, depot.MaxObjectBytes},
 	}
 
 	for name, value := range fields {
@@ -94,21 +94,21 @@ func (r *reservation) postFormGrant(slot depot.Slot, signedAt time.Time) (wire.D
 	fields["policy"] = base64.StdEncoding.EncodeToString(policy)
 	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.location.Region)
 	grant := r.baseGrant()
-	grant.Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", Prefix: b.prefix(), Fields: fields}
+	grant.Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", Prefix: b.slotKeyPrefix(), Fields: fields}
 	return grant, nil
 }
 
 // presignedPutsGrant returns a presigned PUT for each object that the streams can have.
 func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
 	b := r.bucket
-	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
+	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.slotKeyPrefix(), Signatures: map[string][]byte{}}
 
-	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.StreamOutput}, r.lifetime())
+	sample, err := b.presignGet(depot.Object{Slot: slot, Stream: depot.StreamOutput}, r.urlLifetime())
 	if err != nil {
 		return wire.DepotGrant{}, err
 	}
 	query := sample.Query()
-	query.Del(depot.SignatureParameter)
+	query.Del(depot.S3SignatureParameter)
 	signedAt, err := time.Parse(dateLayout, query.Get("X-Amz-Date"))
 	if err != nil {
 		return wire.DepotGrant{}, err
@@ -117,8 +117,8 @@ func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wir
 
 	for _, stream := range streams {
 		for number := range depot.PresignedPutCount(stream) {
-			o := depot.Object{Slot: slot, Stream: stream, Number: number}
-			signature := b.signPut(sample.Host, puts.Path+o.Name(), puts.Query, signedAt)
+			o := depot.Object{Slot: slot, Stream: stream, SequenceNumber: number}
+			signature := b.putSignature(sample.Host, puts.Path+o.Name(), puts.Query, signedAt)
 			puts.Signatures[stream] = append(puts.Signatures[stream], signature...)
 		}
 	}
@@ -128,9 +128,9 @@ func (r *reservation) presignedPutsGrant(slot depot.Slot, streams []string) (wir
 	return grant, nil
 }
 
-// signPut returns the AWS Signature Version 4 of a presigned PUT. A grant's URLs share one query, which contains the time
+// putSignature returns the AWS Signature Version 4 of a presigned PUT. A grant's URLs share one query, which contains the time
 // of signing, whereas the library reads the clock for each URL. Its function for POST policies signs any text.
-func (b *Bucket) signPut(host, path, query string, signedAt time.Time) []byte {
+func (b *Bucket) putSignature(host, path, query string, signedAt time.Time) []byte {
 	request := fmt.Appendf(nil, "PUT\n%s\n%s\nhost:%s\n\nhost\nUNSIGNED-PAYLOAD", s3utils.EncodePath(path), query, host)
 	scope := signedAt.Format("20060102") + "/" + b.location.Region + "/s3/aws4_request"
 	text := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", signedAt.Format(dateLayout), scope, sha256.Sum256(request))

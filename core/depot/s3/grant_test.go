@@ -22,18 +22,18 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 			defer b.Close()
 
 			reserved := &reservation{b, time.Now().Add(time.Hour)}
-			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, Number: depot.MaxOutputPuts - 1}
+			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, SequenceNumber: depot.MaxOutputPuts - 1}
 			grant, err := reserved.presignedPutsGrant(o.Slot, []string{o.Stream})
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), reserved.lifetime())
+			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.slotKeyPrefix()+o.Name(), reserved.urlLifetime())
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			got := fmt.Sprintf("%x", grant.Puts.Signatures[o.Stream][o.Number*sha256.Size:])
-			if got != want.Query().Get(depot.SignatureParameter) {
+			got := fmt.Sprintf("%x", grant.Puts.Signatures[o.Stream][o.SequenceNumber*sha256.Size:])
+			if got != want.Query().Get(depot.S3SignatureParameter) {
 				t.Errorf("got the signature %s for %s, want %s", got, grant.Puts.Query, want)
 			}
 		})

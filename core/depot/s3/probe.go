@@ -65,7 +65,7 @@ func (b *Bucket) ProbeUploadMethod(ctx context.Context) (UploadMethod, error) {
 
 // isUploadUnsupported reports whether the bucket has refused an upload for good, or has not stored it.
 func isUploadUnsupported(err error) bool {
-	return errors.Is(err, depot.ErrMissing) || (errors.As(err, new(*depot.Refusal)) && !isBusy(err))
+	return errors.Is(err, depot.ErrObjectNotFound) || (errors.As(err, new(*depot.Refusal)) && !isBusy(err))
 }
 
 // testUpload stores an object with a grant, and reads it back.
@@ -79,7 +79,7 @@ func (b *Bucket) testUpload(ctx context.Context, grantFor func(depot.Slot) (wire
 		return err
 	}
 
-	writer := depot.NewWriter(&grant, b.route)
+	writer := depot.NewSlotWriter(&grant, b.route)
 	defer writer.Close()
 
 	if err := RetryWhileBusy(ctx, func() error { return writer.Put(ctx, o, []byte("test")) }); err != nil {

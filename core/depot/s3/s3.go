@@ -49,7 +49,7 @@ type Bucket struct {
 
 // Open returns the bucket at a location. It does not connect to it yet.
 func Open(location depot.Location, route depot.Route, getenv func(string) string) (*Bucket, error) {
-	keys, err := findKeys(getenv)
+	keys, err := findAWSKeys(getenv)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func Open(location depot.Location, route depot.Route, getenv func(string) string
 		return nil, fmt.Errorf("cannot use the endpoint %s: %w", location.URL, err)
 	}
 
-	sample, err := b.presign(depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, time.Minute)
+	sample, err := b.presignGet(depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput}, time.Minute)
 	if err != nil {
 		return nil, err
 	}
@@ -76,16 +76,16 @@ func Open(location depot.Location, route depot.Route, getenv func(string) string
 	return b, nil
 }
 
-// prefix returns what precedes the name of each object in its key.
-func (b *Bucket) prefix() string {
+// slotKeyPrefix returns what precedes the name of each object in its key.
+func (b *Bucket) slotKeyPrefix() string {
 	if b.location.Prefix == "" {
 		return ""
 	}
 	return b.location.Prefix + "/"
 }
 
-func (b *Bucket) presign(o depot.Object, lifetime time.Duration) (*url.URL, error) {
-	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.location.Bucket, b.prefix()+o.Name(), lifetime, nil)
+func (b *Bucket) presignGet(o depot.Object, lifetime time.Duration) (*url.URL, error) {
+	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.location.Bucket, b.slotKeyPrefix()+o.Name(), lifetime, nil)
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.location.Bucket, err)
 	}
@@ -94,7 +94,7 @@ func (b *Bucket) presign(o depot.Object, lifetime time.Duration) (*url.URL, erro
 
 // Get implements depot.Storage.
 func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
-	objectURL, err := b.presign(o, time.Hour)
+	objectURL, err := b.presignGet(o, time.Hour)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (b *Bucket) Reserve(ctx context.Context, need depot.ReserveOptions) (depot.
 
 func (b *Bucket) reserve(ctx context.Context, need depot.ReserveOptions) (*reservation, error) {
 	end := b.keys.expiresAt
-	if need.CarriesFiles && b.keys.sessionToken.Reveal() != "" && end.IsZero() {
+	if need.NeedsFullLifetime && b.keys.sessionToken.Reveal() != "" && end.IsZero() {
 		return nil, fault.New(fault.Refused, "depot_refused",
 			"an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
 			WithHint("set AWS_CREDENTIAL_EXPIRATION to the token's expiry time, or use a profile that fetches the token itself")
@@ -152,7 +152,7 @@ func (b *Bucket) reserve(ctx context.Context, need depot.ReserveOptions) (*reser
 	if refusal, refused := errors.AsType[*depot.Refusal](err); refused && refusal.Status == http.StatusForbidden {
 		return nil, fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("the credentials need s3:ListBucket, s3:GetObject and s3:PutObject")
 	}
-	if err != nil && !errors.Is(err, depot.ErrMissing) {
+	if err != nil && !errors.Is(err, depot.ErrObjectNotFound) {
 		return nil, err
 	}
 

@@ -94,7 +94,7 @@ func TestMissingBucketIsNoMissingObject(t *testing.T) {
 
 func TestBusyBucketIsAskedAgain(t *testing.T) {
 	t.Parallel()
-	if _, err := openBehindTLS(t, newStandIn(429, 500, 503), "bucket").Get(t.Context(), newObject()); !errors.Is(err, depot.ErrMissing) {
+	if _, err := openBehindTLS(t, newStandIn(429, 500, 503), "bucket").Get(t.Context(), newObject()); !errors.Is(err, depot.ErrObjectNotFound) {
 		t.Errorf("want the fourth answer, got %v", err)
 	}
 	if _, err := openBehindTLS(t, newStandIn(403), "bucket").Get(t.Context(), newObject()); !errors.As(err, new(*depot.Refusal)) {
@@ -118,14 +118,14 @@ func TestPassingRefusalsAreRepeated(t *testing.T) {
 		}
 		_, readErr := open().Get(t.Context(), newObject())
 		_, writeErr := open().PutPresigned(t.Context(), "/bucket/object", nil, []byte("x"))
-		if errors.Is(readErr, depot.ErrMissing) != c.repeated || (writeErr == nil) != c.repeated {
+		if errors.Is(readErr, depot.ErrObjectNotFound) != c.repeated || (writeErr == nil) != c.repeated {
 			t.Errorf("%s: reading gives %v, and writing %v", code, readErr, writeErr)
 		}
 	}
 }
 
 func TestReservationEndsWithSessionToken(t *testing.T) {
-	need := depot.ReserveOptions{Until: time.Now().Add(maxURLLifetime), CarriesFiles: true}
+	need := depot.ReserveOptions{Until: time.Now().Add(maxURLLifetime), NeedsFullLifetime: true}
 	if _, err := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t").Reserve(t.Context(), need); err == nil {
 		t.Error("files depend on a token whose end is unknown")
 	}

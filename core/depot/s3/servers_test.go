@@ -135,10 +135,10 @@ func (s *server) check(want UploadMethod, others ...UploadMethod) {
 		must(t, err)
 		s.carriesFiles(b, reserved)
 
-		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, Number: depot.MaxOutputPuts - 1}
+		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamOutput, SequenceNumber: depot.MaxOutputPuts - 1}
 		grant, err := reserved.Grant(last.Slot, depot.StreamOutput)
 		must(t, err)
-		writer := depot.NewWriter(&grant, depot.Route{})
+		writer := depot.NewSlotWriter(&grant, depot.Route{})
 		t.Cleanup(writer.Close)
 		must(t, writer.Put(t.Context(), last, []byte("end")))
 		if data, err := b.Get(t.Context(), last); string(data) != "end" {
@@ -146,7 +146,7 @@ func (s *server) check(want UploadMethod, others ...UploadMethod) {
 		}
 		other := newObject()
 		refusal := writer.Put(t.Context(), other, []byte("x"))
-		if _, err := b.Get(t.Context(), other); refusal == nil || !errors.Is(err, depot.ErrMissing) {
+		if _, err := b.Get(t.Context(), other); refusal == nil || !errors.Is(err, depot.ErrObjectNotFound) {
 			t.Errorf("%s: a machine has written to another slot: %v, %v", uploads, refusal, err)
 		}
 	}
@@ -156,7 +156,7 @@ func (s *server) check(want UploadMethod, others ...UploadMethod) {
 func (s *server) carriesFiles(b *Bucket, reserved depot.Reservation) {
 	t := s.t
 	archive := make([]byte, 2*depot.FilesPieceBytes+1)
-	files, err := depot.SendFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false)
+	files, err := depot.UploadOrderFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false)
 	must(t, err)
 
 	dir, ignore := t.TempDir(), func(wire.OrderDownload) {}

@@ -61,7 +61,7 @@ func (s shelf) presignURL(method, key string, lifetime time.Duration, query url.
 
 // sendWithoutBody sends a request, and reads the whole answer.
 func (s shelf) sendWithoutBody(ctx context.Context, method, key string, query url.Values) (header http.Header, body []byte, err error) {
-	objectURL, err := s.signRequest(method, key, query)
+	objectURL, err := s.presignKeyOrBucket(method, key, query)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,11 +69,11 @@ func (s shelf) sendWithoutBody(ctx context.Context, method, key string, query ur
 		header, body, err = s.bucket.DoPresigned(ctx, method, objectURL)
 		return err
 	})
-	return header, body, s.explainDenied(err)
+	return header, body, s.withPermissionHint(err)
 }
 
-// signRequest is like presignURL, and also signs for the bucket itself, which the library does not presign.
-func (s shelf) signRequest(method, key string, query url.Values) (string, error) {
+// presignKeyOrBucket is like presignURL, and also signs for the bucket itself, which the library does not presign.
+func (s shelf) presignKeyOrBucket(method, key string, query url.Values) (string, error) {
 	if key != "" {
 		return s.presignURL(method, key, time.Hour, query, nil)
 	}
@@ -86,8 +86,8 @@ func (s shelf) signRequest(method, key string, query url.Values) (string, error)
 	return signed.URL.RequestURI(), nil
 }
 
-// explainDenied names the permissions that a refused request lacks.
-func (s shelf) explainDenied(err error) error {
+// withPermissionHint names the permissions that a refused request lacks.
+func (s shelf) withPermissionHint(err error) error {
 	if !hasStatus(err, http.StatusForbidden) {
 		return err
 	}
@@ -100,8 +100,8 @@ func hasStatus(err error, status int) bool {
 	return refused && refusal.Status == status
 }
 
-// listing is an answer to ListObjectsV2.
-type listing struct {
+// listObjectsResult is an answer to ListObjectsV2.
+type listObjectsResult struct {
 	XMLName               xml.Name `xml:"ListBucketResult"`
 	IsTruncated           bool     `xml:"IsTruncated"`
 	NextContinuationToken string   `xml:"NextContinuationToken"`
@@ -112,7 +112,7 @@ type listing struct {
 	} `xml:"Contents"`
 }
 
-func (s shelf) listPage(ctx context.Context, query url.Values) (page listing, err error) {
+func (s shelf) listPage(ctx context.Context, query url.Values) (page listObjectsResult, err error) {
 	query.Set("list-type", "2")
 	_, text, err := s.sendWithoutBody(ctx, http.MethodGet, "", query)
 	if err == nil && xml.Unmarshal(text, &page) != nil {
@@ -132,7 +132,7 @@ func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, erro
 
 		for _, object := range page.Contents {
 			if name := strings.TrimPrefix(object.Key, s.keyPrefix); depot.CheckShelfName(name) == nil {
-				items = append(items, depot.ShelfItem{Name: name, Size: object.Size, At: object.LastModified})
+				items = append(items, depot.ShelfItem{Name: name, Size: object.Size, StoredAt: object.LastModified})
 			}
 		}
 
@@ -161,17 +161,17 @@ func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
 		return err
 	})
 	if err == nil && len(data) == 0 {
-		return data, s.checkIsObject(ctx, name)
+		return data, s.checkNotDirectory(ctx, name)
 	}
 
-	return data, s.explainDenied(err)
+	return data, s.withPermissionHint(err)
 }
 
-// checkIsObject returns depot.ErrMissing for a directory, which some stores serve like an empty object.
-func (s shelf) checkIsObject(ctx context.Context, name string) error {
+// checkNotDirectory returns depot.ErrObjectNotFound for a directory, which some stores serve like an empty object.
+func (s shelf) checkNotDirectory(ctx context.Context, name string) error {
 	items, err := s.List(ctx, name)
 	if err == nil && (len(items) == 0 || items[0].Name != name) {
-		return depot.ErrMissing
+		return depot.ErrObjectNotFound
 	}
 	return err
 }
@@ -184,7 +184,7 @@ func (s shelf) ObjectURL(reserved depot.Reservation, name string) (string, error
 	if err := depot.CheckShelfName(name); err != nil {
 		return "", err
 	}
-	return s.presignURL(http.MethodGet, s.keyPrefix+name, r.lifetime(), nil, nil)
+	return s.presignURL(http.MethodGet, s.keyPrefix+name, r.urlLifetime(), nil, nil)
 }
 
 func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data []byte, until time.Time) error {
@@ -200,16 +200,16 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	}
 
 	if !until.IsZero() {
-		s.removeExpired(ctx)
+		s.removeSomeExpired(ctx)
 	} else if s.bucket.hasExpiryRule(ctx, s.keyPrefix+name) {
 		return s.bucket.errRuleCoversShelf()
 	}
 
-	keysResult, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.keyPrefix+name, nil) // some stores ignore If-None-Match
-	if errors.Is(err, depot.ErrMissing) {
-		keysResult, err = s.putIfAbsent(ctx, name, data, until)
+	respHeader, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.keyPrefix+name, nil) // some stores ignore If-None-Match
+	if errors.Is(err, depot.ErrObjectNotFound) {
+		respHeader, err = s.putIfAbsent(ctx, name, data, until)
 	}
-	if err == nil && until.IsZero() && strings.Contains(keysResult.Get("X-Amz-Expiration"), "expiry-date") {
+	if err == nil && until.IsZero() && strings.Contains(respHeader.Get("X-Amz-Expiration"), "expiry-date") {
 		return s.bucket.errRuleCoversShelf() // this header needs no right to read the rules
 	}
 
@@ -222,30 +222,30 @@ func (s shelf) putIfAbsent(ctx context.Context, name string, data []byte, until 
 	if !until.IsZero() {
 		end := until.UTC().Format(expiryLayout)
 		header.Set(headerUntil, end)
-		if _, err := s.store(ctx, expiryMarkerDir+end+"."+strings.ReplaceAll(name, "/", "="), nil, nil); err != nil {
+		if _, err := s.putObject(ctx, expiryMarkerDir+end+"."+strings.ReplaceAll(name, "/", "="), nil, nil); err != nil {
 			return nil, err
 		}
 	}
 
-	keysResult, err := s.store(ctx, name, header, data)
+	respHeader, err := s.putObject(ctx, name, header, data)
 	if hasStatus(err, http.StatusNotImplemented) {
 		header.Del("If-None-Match")
-		keysResult, err = s.store(ctx, name, header, data)
+		respHeader, err = s.putObject(ctx, name, header, data)
 	}
 	if hasStatus(err, http.StatusPreconditionFailed) {
 		return nil, nil
 	}
 
-	return keysResult, err
+	return respHeader, err
 }
 
-func (s shelf) store(ctx context.Context, name string, header http.Header, data []byte) (http.Header, error) {
+func (s shelf) putObject(ctx context.Context, name string, header http.Header, data []byte) (http.Header, error) {
 	objectURL, err := s.presignURL(http.MethodPut, s.keyPrefix+name, 24*time.Hour, nil, header)
 	if err != nil {
 		return nil, err
 	}
-	keysResult, err := s.bucket.PutPresigned(ctx, objectURL, header, data)
-	return keysResult, s.explainDenied(err)
+	respHeader, err := s.bucket.PutPresigned(ctx, objectURL, header, data)
+	return respHeader, s.withPermissionHint(err)
 }
 
 func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) error {
@@ -257,15 +257,15 @@ func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) err
 
 func (s shelf) remove(ctx context.Context, name string) error {
 	_, _, err := s.sendWithoutBody(ctx, http.MethodDelete, s.keyPrefix+name, nil)
-	if errors.Is(err, depot.ErrMissing) {
+	if errors.Is(err, depot.ErrObjectNotFound) {
 		return nil
 	}
 	return err
 }
 
-// removeExpired removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
+// removeSomeExpired removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
 // who may have the right to delete.
-func (s shelf) removeExpired(ctx context.Context) {
+func (s shelf) removeSomeExpired(ctx context.Context) {
 	page, _ := s.listPage(ctx, url.Values{"prefix": {s.keyPrefix + expiryMarkerDir}, "max-keys": {strconv.Itoa(maxSweepPerPut)}})
 	now := time.Now().UTC().Format(expiryLayout)
 	for _, object := range page.Contents[:min(len(page.Contents), maxSweepPerPut)] {
@@ -283,7 +283,7 @@ func (s shelf) removeExpired(ctx context.Context) {
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)
 		}
-		if (err != nil && !errors.Is(err, depot.ErrMissing)) || s.remove(ctx, expiryMarkerDir+marker) != nil {
+		if (err != nil && !errors.Is(err, depot.ErrObjectNotFound)) || s.remove(ctx, expiryMarkerDir+marker) != nil {
 			return
 		}
 	}

@@ -36,8 +36,8 @@ func App(version string) *command.App {
 			serveflag.Command(runServe),
 			{Name: "version", Summary: "print the version", Run: runVersion},
 			// planed runs these two under the depot's account.
-			{Name: "save-part", ArgsUsage: "DIR", Summary: "print the depot's part of a backup", MinArgs: 1, MaxArgs: 1, Hidden: true, Run: runSavePart},
-			{Name: "restore-part", ArgsUsage: "DIR [DIGEST]", Summary: "read the depot's part of a backup", MinArgs: 1, MaxArgs: 2, Hidden: true, Run: runRestorePart},
+			{Name: "save-part", ArgsUsage: "DIR", Summary: "print the depot's part of a backup", MinArgs: 1, MaxArgs: 1, Hidden: true, Run: runBackup},
+			{Name: "restore-part", ArgsUsage: "DIR [DIGEST]", Summary: "read the depot's part of a backup", MinArgs: 1, MaxArgs: 2, Hidden: true, Run: runRestore},
 		},
 	}
 }
@@ -67,7 +67,7 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	}
 	defer server.Close()
 
-	listener, err := listen(opts.Listen, c.Getenv, log)
+	listener, err := listenOnAllAddresses(opts.Listen, c.Getenv, log)
 	if err != nil {
 		return err
 	}
@@ -77,9 +77,9 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	return server.Serve(ctx, listener)
 }
 
-func runSavePart(_ context.Context, c *command.Call) error { return Backup(c.Stdout.Raw(), c.Arg(0)) }
+func runBackup(_ context.Context, c *command.Call) error { return Backup(c.Stdout.Raw(), c.Arg(0)) }
 
-func runRestorePart(_ context.Context, c *command.Call) (err error) {
+func runRestore(_ context.Context, c *command.Call) (err error) {
 	var invitation secret.Digest
 	if c.Arg(1) != "" {
 		if invitation, err = secret.ParseDigest(c.Arg(1)); err != nil {

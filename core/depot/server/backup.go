@@ -71,8 +71,8 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 	defer lock.Close()
 
 	mark := restoremark.Open(dir)
-	r := &restorer{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
-	err = r.prepare(mark)
+	r := &restorer{dir: dir, markState: restoremark.State{Digest: invitation.Hex()}}
+	err = r.clearUnlessLive(mark)
 	if err == nil {
 		err = tarfiles.Walk(archive, r.restoreFile)
 	}
@@ -84,13 +84,13 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 		return clearRestoreMark(dir, mark)
 	}
 
-	return mark.Set(r.state)
+	return mark.Set(r.markState)
 }
 
 // restorer is one run of Restore.
 type restorer struct {
 	dir               string
-	state             restoremark.State
+	markState         restoremark.State
 	keepsExistingData bool // the directory has data that is not from a backup
 	sawIdentityFile   bool
 }
@@ -100,13 +100,13 @@ func (r *restorer) hasFile(name string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (r *restorer) prepare(mark *restoremark.Mark) error {
+func (r *restorer) clearUnlessLive(mark *restoremark.Mark) error {
 	r.keepsExistingData = r.hasFile(shelvesDir) && !r.hasFile(unpackedMarker)
 	if r.keepsExistingData {
 		return nil
 	}
 
-	if err := mark.Set(r.state); err != nil {
+	if err := mark.Set(r.markState); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(filepath.Join(r.dir, unpackedMarker), nil, 0o600); err != nil {
@@ -133,13 +133,13 @@ func (r *restorer) restoreFile(name string, _ int64, content io.Reader) error {
 		if err != nil {
 			return err
 		}
-		r.recordSavedList(text)
+		r.recordListAndKeys(text)
 		content = bytes.NewReader(text)
 	}
 
 	switch {
 	case name == identityFile && r.hasFile(name):
-		return r.checkSameKey(content)
+		return r.checkSameIdentity(content)
 	case name != identityFile && r.keepsExistingData:
 		return nil
 	}
@@ -147,18 +147,18 @@ func (r *restorer) restoreFile(name string, _ int64, content io.Reader) error {
 	return tarfiles.WriteFileDurably(filepath.Join(r.dir, name), content)
 }
 
-func (r *restorer) recordSavedList(text []byte) {
+func (r *restorer) recordListAndKeys(text []byte) {
 	inForce, _ := teamlist.Load(text) // a damaged chain counts as none
 	if inForce == nil {
 		return
 	}
-	r.state.Saved = append(r.state.Saved, string(inForce.Head.Digest))
+	r.markState.Saved = append(r.markState.Saved, string(inForce.Head.Digest))
 	for _, key := range inForce.Keys {
-		r.state.Saved = append(r.state.Saved, key.Fingerprint)
+		r.markState.Saved = append(r.markState.Saved, key.Fingerprint)
 	}
 }
 
-func (r *restorer) checkSameKey(content io.Reader) error {
+func (r *restorer) checkSameIdentity(content io.Reader) error {
 	own, err := os.ReadFile(filepath.Join(r.dir, identityFile))
 	if err != nil {
 		return err

@@ -66,7 +66,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	thiefReserves := func() bool {
-		_, err := f.Reserve(t.Context(), need(thief, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		_, err := f.Reserve(t.Context(), need(thief, wire.NamespaceRoom, time.Hour, depot.MaxObjectBytes))
 		return err == nil
 	}
 
@@ -91,13 +91,13 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	}
 
 	for by, gets := range map[ssh.Signer]bool{dana: true, laptop: false} {
-		text, _ := f.TeamChain(t.Context(), list.Team, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		text, _ := f.FetchMemberListChain(t.Context(), list.Team, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 		if _, err := teamlist.Load(text); (err == nil) != gets {
 			t.Errorf("want the lists only for a member; member: %t, error: %v", gets, err)
 		}
 	}
 
-	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(second.Digest) || !slices.Equal(state.InSigners, []string{lost}) {
+	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.ListDigest != string(second.Digest) || !slices.Equal(state.FormerKeysInSigners, []string{lost}) {
 		t.Errorf("the depot says %+v: %v", state, err)
 	}
 }
@@ -138,13 +138,13 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	route := end.UpdatesToSend(start.Head.Digest)
 	for i, u := range route {
 		send(end, u)
-		_, err := f.Reserve(t.Context(), need(member, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		_, err := f.Reserve(t.Context(), need(member, wire.NamespaceRoom, time.Hour, depot.MaxObjectBytes))
 		if isLast := i == len(route)-1; (err == nil) != isLast {
 			t.Errorf("after text %d of %d, the new member gets: %v", i+1, len(route), err)
 		}
 	}
 
-	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(head.Digest) || len(route) < 3 {
+	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.ListDigest != string(head.Digest) || len(route) < 3 {
 		t.Errorf("after %d texts, the depot says %+v: %v", len(route), state, err)
 	}
 }

@@ -31,13 +31,13 @@ const (
 	maxEnvelope        = 1 << 20 // bytes
 )
 
-func (t *chainedTeam) envelopePrefix(invitation, fingerprint string) string {
+func (t *verifiedTeam) envelopePrefix(invitation, fingerprint string) string {
 	return fmt.Sprintf("%s%s/%x.", envelopesPrefix(t.shelfID), invitation, sha256.Sum256([]byte(fingerprint)))
 }
 
 var errListMismatch = refusal{http.StatusConflict, "it has a different version of the team's member list; run the command again"}
 
-func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveDirectoryPage(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.authenticatePass(r); err != nil { // an unauthenticated caller does not get the lock
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 
 	size := 0
 	for _, l := range packs {
-		page.More = size >= depot.PageBytes
+		page.More = size >= depot.DirectoryPageBytes
 		if page.More {
 			break
 		}
@@ -62,7 +62,7 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 			page.Packs = append(page.Packs, pack)
 		}
 
-		page.Cursor = l.name()
+		page.Cursor = l.baseName()
 		size += len(pack)
 	}
 
@@ -80,36 +80,36 @@ func (s *Server) newDirectoryPage(r *http.Request) (page depot.DirectoryPage, pa
 		return page, nil, err
 	}
 
-	page = depot.DirectoryPage{List: string(team.Head.Digest), Key: team.Head.DirectoryKey, MayStore: key.Kind() == wire.SignerFull}
+	page = depot.DirectoryPage{ListDigest: string(team.Head.Digest), DirectoryKey: team.Head.DirectoryKey, CallerMayStore: key.Kind() == wire.SignerFull}
 	packs = s.shelves.listAll(packsPrefix(team.shelfID), s.now())
 	after := r.URL.Query().Get("after")
-	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.name() == after })
-	page.Restarted = known < 0
-	if !page.Restarted {
+	known := slices.IndexFunc(packs, func(l objectMeta) bool { return l.baseName() == after })
+	page.CursorRestarted = known < 0
+	if !page.CursorRestarted {
 		page.Cursor = after
 	}
 
 	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
 	for _, l := range s.shelves.listAll(envelopesPrefix(team.shelfID), s.now()) {
-		if page.MayStore && (l.name() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.Key)) {
+		if page.CallerMayStore && (l.baseName() == usedInvitationMark || strings.HasSuffix(l.Path, "."+page.DirectoryKey)) {
 			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesPrefix(team.shelfID)), "/")
-			page.Served = append(page.Served, invitation)
+			page.ServedInvitations = append(page.ServedInvitations, invitation)
 		}
 		if strings.HasPrefix(l.Path, own) {
-			page.Envelope, err = s.shelves.read(l.Path, s.now())
+			page.SealedEnvelope, err = s.shelves.read(l.Path, s.now())
 		}
 	}
 
 	return page, packs[known+1:], err
 }
 
-// addToDirectory stores the list last. After a crash before that, the members get the pack, and store its list again.
-func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
+// storeDeposit stores the list last. After a crash before that, the members get the pack, and store its list again.
+func (s *Server) storeDeposit(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.authorizeDirectoryWrite(r); err != nil {
 		return err
 	}
 
-	var deposit depot.Deposit
+	var deposit depot.DirectoryDeposit
 	if json.NewDecoder(io.LimitReader(uploadReader{r.Body, newIdleDeadline(w)}, depot.MaxDepositBytes)).Decode(&deposit) != nil {
 		return errNotValid
 	}
@@ -128,7 +128,7 @@ func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	if deposit.Pack != nil {
-		if err := s.appendPack(team, signer, deposit.Pack); err != nil {
+		if err := s.appendDirectoryPack(team, signer, deposit.Pack); err != nil {
 			return err
 		}
 	}
@@ -143,10 +143,10 @@ func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 
-	return s.storeList(next.FlatList(next.InitialUpdate()), signer)
+	return s.storeMemberList(next.FlatList(next.InitialUpdate()), signer)
 }
 
-func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *chainedTeam, fingerprint string, err error) {
+func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *verifiedTeam, fingerprint string, err error) {
 	team, key, err := s.authenticatePass(r)
 	if err == nil && key.Kind() != wire.SignerFull {
 		err = refusal{http.StatusForbidden, "a limited key cannot change the team's directory"}
@@ -155,24 +155,24 @@ func (s *Server) authorizeDirectoryWrite(r *http.Request) (team *chainedTeam, fi
 }
 
 // withDeposit returns the team after a deposit, or a refusal unless the deposit continues the team's list.
-func (t *chainedTeam) withDeposit(deposit depot.Deposit) (*chainedTeam, error) {
-	var pack depot.Pack
+func (t *verifiedTeam) withDeposit(deposit depot.DirectoryDeposit) (*verifiedTeam, error) {
+	var pack depot.DirectoryPack
 	if deposit.Pack != nil {
 		pack = *deposit.Pack
 	}
 
-	update := teamlist.Update{First: t.Head.TeamDigest(), Head: teamlist.Digest(deposit.List), Lists: toListFiles(pack.Lists), Additions: toListFiles(pack.Additions)}
-	if deposit.List == "" && len(pack.SealedKeys)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
+	update := teamlist.Update{First: t.Head.TeamDigest(), Head: teamlist.Digest(deposit.ListDigest), Lists: toListFiles(pack.MemberLists), Additions: toListFiles(pack.KeyAdditions)}
+	if deposit.ListDigest == "" && len(pack.SealedKeys)+len(pack.SealedFiles)+len(deposit.Envelopes) == 0 {
 		update.Head = t.Head.Digest
 	}
 
 	next, err := t.Apply(update, nil)
 	switch {
 	case err != nil || next.Head.Digest != update.Head || next.Head.Carrier != teamlist.CarrierDepot:
-	case len(pack.Sealed) > 0 && pack.Key != next.Head.DirectoryKey:
+	case len(pack.SealedFiles) > 0 && pack.RecipientKey != next.Head.DirectoryKey:
 	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.HasList(f.Digest()) }):
 	default:
-		return &chainedTeam{next, t.shelfID}, nil
+		return &verifiedTeam{next, t.shelfID}, nil
 	}
 
 	return nil, errListMismatch
@@ -185,7 +185,7 @@ func toListFiles(named map[string][]byte) (files []teamlist.File) {
 	return files
 }
 
-func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) error {
+func (s *Server) appendDirectoryPack(team *verifiedTeam, signer string, pack *depot.DirectoryPack) error {
 	text, err := json.Marshal(pack)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 	number := 0
 	total := depot.QuotaCost(int64(len(text)))
 	for _, l := range s.shelves.listAll(packsPrefix(team.shelfID), s.now()) {
-		digits, _, _ := strings.Cut(l.name(), "-")
+		digits, _, _ := strings.Cut(l.baseName(), "-")
 		number, _ = strconv.Atoi(digits) // the depot has chosen the name
 		total += depot.QuotaCost(l.Size)
 	}
@@ -213,22 +213,22 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 // storeDirectoryObject stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a removal back.
 func (s *Server) storeDirectoryObject(l objectMeta, content []byte) error {
 	l.Size = int64(len(content))
-	l.At = s.now().UTC()
-	return s.refusalForPut(s.shelves.putWithinQuota(quota{s.store.limitBytes, errMaxGiB}, l, bytes.NewReader(content)))
+	l.StoredAt = s.now().UTC()
+	return s.refusalForPut(s.shelves.putWithinQuota(quota{s.slotStore.limitBytes, errMaxGiB}, l, bytes.NewReader(content)))
 }
 
-func (s *Server) replaceEnvelope(team *chainedTeam, signer string, e depot.Envelope) error {
-	if !isDigest(e.Invitation) || len(e.Sealed) > maxEnvelope {
+func (s *Server) replaceEnvelope(team *verifiedTeam, signer string, e depot.KeyEnvelope) error {
+	if !isDigest(e.InvitationName) || len(e.SealedTeamKeys) > maxEnvelope {
 		return errNotValid
 	}
-	if _, used := s.shelves.firstWithPrefix(envelopesPrefix(team.shelfID)+e.Invitation+"/"+usedInvitationMark, s.now()); used {
+	if _, used := s.shelves.firstWithPrefix(envelopesPrefix(team.shelfID)+e.InvitationName+"/"+usedInvitationMark, s.now()); used {
 		return nil
 	}
-	prefix := team.envelopePrefix(e.Invitation, e.For)
-	if err := s.removeAll(s.shelves.listAll(prefix, s.now())); err != nil {
+	prefix := team.envelopePrefix(e.InvitationName, e.ForFingerprint)
+	if err := s.removeShelfObjects(s.shelves.listAll(prefix, s.now())); err != nil {
 		return err
 	}
-	return s.storeDirectoryObject(objectMeta{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.Sealed)
+	return s.storeDirectoryObject(objectMeta{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.SealedTeamKeys)
 }
 
 func (s *Server) consumeInvitation(_ http.ResponseWriter, r *http.Request) error {
@@ -245,15 +245,15 @@ func (s *Server) consumeInvitation(_ http.ResponseWriter, r *http.Request) error
 		return nil
 	}
 
-	prefix := strings.TrimSuffix(own.Path, own.name())
+	prefix := strings.TrimSuffix(own.Path, own.baseName())
 	if err := s.storeDirectoryObject(objectMeta{Path: prefix + usedInvitationMark, Until: own.Until, Signer: signer}, nil); err != nil {
 		return err
 	}
 
-	return s.removeAll(slices.DeleteFunc(s.shelves.listAll(prefix, s.now()), func(l objectMeta) bool { return l.name() == usedInvitationMark }))
+	return s.removeShelfObjects(slices.DeleteFunc(s.shelves.listAll(prefix, s.now()), func(l objectMeta) bool { return l.baseName() == usedInvitationMark }))
 }
 
-func (s *Server) removeAll(labels []objectMeta) error {
+func (s *Server) removeShelfObjects(labels []objectMeta) error {
 	for _, l := range labels {
 		if err := s.shelves.remove(l.Path, func(objectMeta) bool { return true }); err != nil {
 			return err

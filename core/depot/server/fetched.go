@@ -31,19 +31,19 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	freed, err := s.store.freeFetched(slot, by)
+	freed, err := s.slotStore.freeFetched(slot, by)
 	if err != nil {
 		return err
 	}
 	if freed > 0 {
-		s.log.Info("freed fetched files", "signer", terms.Signer, "bytes", freed)
+		s.log.Info("freed fetched files", "signer", terms.SignerFingerprint, "bytes", freed)
 	}
 	fmt.Fprint(w, freed)
 	return nil
 }
 
 // freeFetched deletes a slot's fetched files, and returns their cost.
-func (s *store) freeFetched(slot string, by removerKey) (freed int64, err error) {
+func (s *slotStore) freeFetched(slot string, by removerKey) (freed int64, err error) {
 	defer s.lockSlot(slot)()
 
 	dir := filepath.Join(s.slotsDir, slot)
@@ -65,7 +65,7 @@ func (s *store) freeFetched(slot string, by removerKey) (freed int64, err error)
 	freed = record.UsedBytes
 	for _, entry := range entries {
 		switch {
-		case isFetched(entry.Name()):
+		case isFetchedObject(entry.Name()):
 			if err := os.Remove(filepath.Join(dir, entry.Name())); err != nil {
 				return 0, err
 			}
@@ -84,12 +84,12 @@ func (s *store) freeFetched(slot string, by removerKey) (freed int64, err error)
 	if err := durable.WriteFile(filepath.Join(dir, freedMarker), nil, 0o600); err != nil {
 		return 0, err
 	}
-	return freed, s.addToRecord(slot, record, -freed)
+	return freed, s.addSlotBytes(slot, record, -freed)
 }
 
-func isFetched(object string) bool { return strings.HasPrefix(object, depot.StreamFetched+".") }
+func isFetchedObject(object string) bool { return strings.HasPrefix(object, depot.StreamFetched+".") }
 
 // wasFreed reports whether an object belongs to fetched files that a user has freed.
-func (s *store) wasFreed(slot, object string) bool {
-	return isFetched(object) && s.hasFile(slot, freedMarker)
+func (s *slotStore) wasFreed(slot, object string) bool {
+	return isFetchedObject(object) && s.hasFile(slot, freedMarker)
 }

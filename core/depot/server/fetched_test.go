@@ -23,7 +23,7 @@ func (f *fixture) putOrder(reservation depot.Reservation) (output, fetched depot
 }
 
 func (f *fixture) freeAs(by ssh.Signer, slot depot.Slot) (int64, error) {
-	remover, err := f.NewFetchedRemover(f.t.Context(), need(by, wire.NamespaceRoom, time.Hour, 0))
+	remover, err := f.NewFetchedFilesRemover(f.t.Context(), need(by, wire.NamespaceRoom, time.Hour, 0))
 	if err != nil {
 		return 0, err
 	}
@@ -36,9 +36,9 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 		before func(f *fixture, fetched depot.Object)
 	}{
 		{"usually", func(*fixture, depot.Object) {}},
-		{"on a full depot", func(f *fixture, _ depot.Object) { f.server.store.usedBytes.Add(f.config.LimitBytes) }},
+		{"on a full depot", func(f *fixture, _ depot.Object) { f.server.slotStore.usedBytes.Add(f.config.LimitBytes) }},
 		{"after a crash before the record", func(f *fixture, fetched depot.Object) {
-			must(f.t, os.Remove(filepath.Join(f.server.store.slotsDir, fetched.Name())))
+			must(f.t, os.Remove(filepath.Join(f.server.slotStore.slotsDir, fetched.Name())))
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 
 			f.stop()
 			f.start()
-			if got, want := f.server.store.usedBytes.Load(), depot.QuotaCost(0); got != want {
+			if got, want := f.server.slotStore.usedBytes.Load(), depot.QuotaCost(0); got != want {
 				t.Errorf("the depot uses %d bytes, want %d", got, want)
 			}
 			if got, err := f.Get(t.Context(), output); string(got) != "output" {
@@ -63,7 +63,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 			_, err := f.Get(t.Context(), fetched)
 			wantStatus(t, err, depot.StatusFreed)
 
-			fetched.Number++
+			fetched.SequenceNumber++
 			wantStatus(t, f.put(f.reservation(1<<20), fetched, "a late piece"), depot.StatusFreed)
 		})
 	}

@@ -25,8 +25,8 @@ import (
 const identityFile = "identity.pem"
 
 type identity struct {
-	certificate tls.Certificate
-	secret      secret.Text // authenticates reservations; it derives from the private key, so one file is the whole identity
+	certificate       tls.Certificate
+	reservationSecret secret.Text // authenticates reservations; it derives from the private key, so one file is the whole identity
 }
 
 // loadIdentity reads the depot's identity, which it creates if there is none.

@@ -26,8 +26,8 @@ const (
 	maxKeyLine = 16 << 10
 )
 
-func (s *Server) invitedFile(i invitation.DepotEntry) string {
-	return filepath.Join(s.invitedPath, i.Digest.Hex())
+func (s *Server) invitedKeyPath(i invitation.DepotEntry) string {
+	return filepath.Join(s.invitedKeysDir, i.Digest.Hex())
 }
 
 // invitedKeys returns the keys that have accepted the invitations in the file of signers.
@@ -44,7 +44,7 @@ func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 
 // keysOfInvitation returns the key that an invitation stands for, or none.
 func (s *Server) keysOfInvitation(i invitation.DepotEntry) ([]wire.Signer, error) {
-	line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
+	line, err := artifact.ReadFile(s.invitedKeyPath(i), maxKeyLine)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -54,7 +54,7 @@ func (s *Server) keysOfInvitation(i invitation.DepotEntry) ([]wire.Signer, error
 
 	keys, _, err := signerfile.Parse(line)
 	if err != nil {
-		return nil, &fs.PathError{Op: "read", Path: s.invitedFile(i), Err: err}
+		return nil, &fs.PathError{Op: "read", Path: s.invitedKeyPath(i), Err: err}
 	}
 
 	return keys, nil
@@ -63,7 +63,7 @@ func (s *Server) keysOfInvitation(i invitation.DepotEntry) ([]wire.Signer, error
 // revokeInvitedKeys takes the keys that a team has removed off their invitations, which stay used. The file of signers does not
 // show these keys, so a person could not tell which line to remove.
 func (s *Server) revokeInvitedKeys(former []string) error {
-	signers, err := s.readSigners()
+	signers, err := s.readSignersFile()
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (s *Server) revokeInvitedKeys(former []string) error {
 	for _, i := range invitation.ParseDepotEntries(signers) {
 		keys, err := s.keysOfInvitation(i)
 		if err == nil && slices.ContainsFunc(keys, isFormer) {
-			err = durable.WriteFile(s.invitedFile(i), nil, 0o600)
+			err = durable.WriteFile(s.invitedKeyPath(i), nil, 0o600)
 		}
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 
-	signers, err := s.readSigners()
+	signers, err := s.readSignersFile()
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) err
 	defer s.signersMu.Unlock()
 
 	line := ssh.MarshalAuthorizedKey(key)
-	switch stored, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine); {
+	switch stored, err := artifact.ReadFile(s.invitedKeyPath(i), maxKeyLine); {
 	case err == nil && bytes.Equal(stored, line):
 		return nil
 	case err == nil && len(stored) == 0:
@@ -126,13 +126,13 @@ func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) err
 		return refusal{http.StatusForbidden, "the invitation has expired"}
 	}
 
-	if err := os.MkdirAll(s.invitedPath, 0o700); err != nil {
+	if err := os.MkdirAll(s.invitedKeysDir, 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteNewFile(s.invitedFile(i), line, 0o600); err != nil {
+	if err := durable.WriteNewFile(s.invitedKeyPath(i), line, 0o600); err != nil {
 		return err
 	}
 
 	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.Digest.Hex())
-	return durable.SyncDir(filepath.Dir(s.invitedPath))
+	return durable.SyncDir(filepath.Dir(s.invitedKeysDir))
 }

@@ -109,9 +109,9 @@ func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
 	} {
 		founder.Limits = step.limits
 		keys := []wire.Signer{signerfile.FullSigner(newSigner(t).PublicKey()), founder}
-		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: int64(i + 1), Keys: keys}, ""))
+		must(t, f.server.storeMemberList(signerfile.TeamList{Team: "T", Number: int64(i + 1), Keys: keys}, ""))
 
-		lists, err := f.server.teamLists()
+		lists, err := f.server.readMemberLists()
 		must(t, err)
 		if err := f.server.checkMaySendList(founder.Fingerprint, "another", lists); (err == nil) != step.wantFull {
 			t.Errorf("%s: starting another team: got %v, want allowed = %v", step.name, err, step.wantFull)

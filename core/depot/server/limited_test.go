@@ -69,7 +69,7 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 			if err != nil {
 				return err
 			}
-			writer := depot.NewWriter(&grant, depot.Route{})
+			writer := depot.NewSlotWriter(&grant, depot.Route{})
 			defer writer.Close()
 			return writer.ReplaceOutput(t.Context(), slot, []byte("other"))
 		},
@@ -91,7 +91,7 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 				output, fetched := f.putOrder(f.reserveAs(c.creator))
 				reservation := f.reserveAs(c.laterWriter)
 				for number := range 3 { // the first exists already
-					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.StreamOutput, Number: number}, "more"))
+					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.StreamOutput, SequenceNumber: number}, "more"))
 				}
 
 				if err := remove(c.by, output.Slot); c.want {
@@ -128,7 +128,7 @@ func TestDeleteTokenStillWorksAfterKeyIsLimited(t *testing.T) {
 	f.sendNewTeam(newSigner(t), key)
 	must(t, f.DeleteSlot(t.Context(), deletion))
 
-	if used := f.server.store.usedBytes.Load(); used != 0 {
+	if used := f.server.slotStore.usedBytes.Load(); used != 0 {
 		t.Errorf("the depot uses %d bytes, want 0", used)
 	}
 }

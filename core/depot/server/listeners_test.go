@@ -9,7 +9,7 @@ import (
 
 func TestOneListenerServesFormerAddresses(t *testing.T) {
 	env := map[string]string{formerListenVariable: "no port,127.0.0.1:0"}
-	l, err := listen("127.0.0.1:0", func(name string) string { return env[name] }, slog.New(slog.DiscardHandler))
+	l, err := listenOnAllAddresses("127.0.0.1:0", func(name string) string { return env[name] }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -182,7 +182,7 @@ func (d *depotWithAllKeys) member(kind string, limits *wire.SignerLimits) teamli
 }
 
 func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *teamlist.InForce {
-	teamKey, err := depot.NewKey()
+	teamKey, err := depot.NewAgeKey()
 	must(d.t, err)
 	roster.Members = append(roster.Members, teamlist.Member{Name: admin, Admin: true, Keys: []string{d.key(admin).Key}})
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.PublicKey(), Carrier: teamlist.CarrierDepot, Roster: roster}
@@ -191,7 +191,7 @@ func (d *depotWithAllKeys) storeTeam(admin string, roster teamlist.Roster) *team
 	must(d.t, err)
 	team, err := teamlist.FromFirstUpdate(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	must(d.t, err)
-	must(d.t, d.server.storeList(team.FlatList(team.InitialUpdate()), ""))
+	must(d.t, d.server.storeMemberList(team.FlatList(team.InitialUpdate()), ""))
 	return team
 }
 
@@ -214,7 +214,7 @@ func (d *depotWithAllKeys) send(route string, c call) *httptest.ResponseRecorder
 	r := httptest.NewRequest(method, strings.Join(parts, "/"), bytes.NewReader(c.body))
 	r.Header.Set("Authorization", "Bearer "+c.token)
 	r.Header.Set("Upgrade", depot.UpgradeRelay)
-	r.Header.Set(depot.HeaderUpload, randomDigest())
+	r.Header.Set(depot.HeaderUploadMAC, randomDigest())
 	r.Header.Set(depot.HeaderOffset, "0")
 
 	w := hangingUp{httptest.NewRecorder()}
@@ -246,8 +246,8 @@ type attempt struct {
 	isOwn bool
 }
 
-func (a attempt) terms(kind string) depot.Terms {
-	return depot.Terms{ExpiresAt: a.until, SlotLimitBytes: 1 << 20, Signer: a.key(kind).Fingerprint}
+func (a attempt) terms(kind string) depot.ReservationTerms {
+	return depot.ReservationTerms{ExpiresAt: a.until, SlotLimitBytes: 1 << 20, SignerFingerprint: a.key(kind).Fingerprint}
 }
 
 func (a attempt) owner() string {
@@ -259,7 +259,7 @@ func (a attempt) owner() string {
 
 // token derives a token for any slot name, as the holder of a reservation can.
 func (a attempt) token(slot string) string {
-	reservation := depot.NewSignedReservation(a.server.identity.secret, a.terms(a.kind))
+	reservation := depot.NewSignedReservation(a.server.identity.reservationSecret, a.terms(a.kind))
 	if a.kind == "stranger" {
 		reservation = depot.NewSignedReservation(secret.New(""), a.terms("admin"))
 	}
@@ -272,7 +272,7 @@ func (a attempt) token(slot string) string {
 func (a attempt) anonymous() call { return call{values: []string{a.team.Head.Team}} }
 
 func (a attempt) reservation() call {
-	request := depot.ReservationRequest{Pin: a.server.Pin(), SignedAt: time.Now(), Until: a.until, LimitBytes: 1}
+	request := depot.ReservationRequest{DepotPin: a.server.Pin(), SignedAt: time.Now(), Until: a.until, SlotLimitBytes: 1}
 	return call{body: signedBody(a.t, a.keys[a.kind], wire.NamespaceRoom, request)}
 }
 
@@ -282,7 +282,7 @@ func (a attempt) relay() call {
 }
 
 func (a attempt) memberList() call {
-	request := depot.TeamRequest{Pin: a.server.Pin(), List: string(a.team.FlatList(a.team.InitialUpdate()).Format())}
+	request := depot.MemberListRequest{DepotPin: a.server.Pin(), ListText: string(a.team.FlatList(a.team.InitialUpdate()).Format())}
 	return call{values: []string{a.team.Head.Team}, body: signedBody(a.t, a.keys[a.kind], wire.NamespaceDepotTeam, request)}
 }
 
@@ -311,7 +311,7 @@ func (a attempt) shelfCall(name string) call {
 	return call{[]string{shelf, name}, a.token(depot.ShelfTokenScope(shelf)), []byte(name)}
 }
 
-func (a attempt) newRecord() call { return a.shelfCall(depot.ShelfRecords + randomDigest()) }
+func (a attempt) newRecord() call { return a.shelfCall(depot.ShelfRecordsPrefix + randomDigest()) }
 
 func (a attempt) onShelf() call {
 	c := a.newRecord()
@@ -321,13 +321,13 @@ func (a attempt) onShelf() call {
 
 func (a attempt) release() call {
 	if a.isOwn {
-		return a.shelfCall(depot.ShelfReleases + "app/" + randomDigest())
+		return a.shelfCall(depot.ShelfReleasesPrefix + "app/" + randomDigest())
 	}
-	return a.shelfCall(depot.ShelfReleases + "other/" + randomDigest())
+	return a.shelfCall(depot.ShelfReleasesPrefix + "other/" + randomDigest())
 }
 
 func (a attempt) passRequest(team string) call {
-	request := depot.PassRequest{Pin: a.server.Pin(), Team: team, SignedAt: time.Now()}
+	request := depot.PassRequest{DepotPin: a.server.Pin(), Team: team, SignedAt: time.Now()}
 	return call{values: []string{team}, body: signedBody(a.t, a.keys[a.kind], wire.NamespacePass, request)}
 }
 

@@ -28,11 +28,11 @@ const (
 
 // relayPlaces holds the relay places that are in use. The zero value is ready, and safe for concurrent use.
 type relayPlaces struct {
-	mu          sync.Mutex
-	byKey       map[placeKey]*relayPlace
-	streamCount int
-	closed      bool
-	requests    sync.WaitGroup
+	mu            sync.Mutex
+	byKey         map[placeKey]*relayPlace
+	streamCount   int
+	closed        bool
+	activeStreams sync.WaitGroup
 }
 
 // placeKey includes the signer, so that a person cannot make tokens for the place of another one.
@@ -55,8 +55,8 @@ type relayStream struct {
 	done    chan struct{}
 }
 
-// admit counts a stream, unless that exceeds a limit. The caller must then call remove.
-func (p *relayPlaces) admit(key placeKey, until time.Time, stream *relayStream) error {
+// addStream counts a stream, unless that exceeds a limit. The caller must then call remove.
+func (p *relayPlaces) addStream(key placeKey, until time.Time, stream *relayStream) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -80,7 +80,7 @@ func (p *relayPlaces) admit(key placeKey, until time.Time, stream *relayStream) 
 	stream.place = at
 	at.streams = append(at.streams, stream)
 	p.streamCount++
-	p.requests.Add(1)
+	p.activeStreams.Add(1)
 	return nil
 }
 
@@ -101,7 +101,7 @@ func (at *relayPlace) countStreams(party depot.RelayParty) (n int) {
 	return n
 }
 
-func (p *relayPlaces) remove(stream *relayStream) {
+func (p *relayPlaces) removeStream(stream *relayStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := stream.place
@@ -110,15 +110,15 @@ func (p *relayPlaces) remove(stream *relayStream) {
 		delete(p.byKey, at.key)
 	}
 	p.streamCount--
-	p.requests.Done()
+	p.activeStreams.Done()
 }
 
 func withoutStream(streams []*relayStream, stream *relayStream) []*relayStream {
 	return slices.DeleteFunc(streams, func(other *relayStream) bool { return other == stream })
 }
 
-// serveStream returns when the stream has waited in vain, or was joined and has ended.
-func (p *relayPlaces) serveStream(stream *relayStream, conn net.Conn) {
+// pairAndRelay returns when the stream has waited in vain, or was joined and has ended.
+func (p *relayPlaces) pairAndRelay(stream *relayStream, conn net.Conn) {
 	if p.pairOrEnqueue(stream, conn) {
 		<-stream.done
 		return
@@ -130,7 +130,7 @@ func (p *relayPlaces) serveStream(stream *relayStream, conn net.Conn) {
 	}
 	defer close(partner.done)
 
-	if !alive || send(conn, []byte{depot.RelayJoined}) != nil || send(partner.conn, []byte{depot.RelayJoined}) != nil {
+	if !alive || writeWithTimeout(conn, []byte{depot.RelayJoined}) != nil || writeWithTimeout(partner.conn, []byte{depot.RelayJoined}) != nil {
 		return
 	}
 
@@ -157,12 +157,12 @@ func (p *relayPlaces) pairOrEnqueue(stream *relayStream, conn net.Conn) (taken b
 		at.waiting = withoutStream(at.waiting, first)
 		stream.done = make(chan struct{})
 		first.partner = stream
-		wakeStream(first)
+		interruptRead(first)
 		return true
 	}
 
 	if stream.party == depot.PartyMachine && len(at.waiting) > 0 {
-		wakeStream(at.waiting[0])
+		interruptRead(at.waiting[0])
 		at.waiting = nil
 	}
 
@@ -170,8 +170,8 @@ func (p *relayPlaces) pairOrEnqueue(stream *relayStream, conn net.Conn) (taken b
 	return false
 }
 
-// wakeStream makes awaitPartner check the stream again. The caller holds relayPlaces.mu.
-func wakeStream(stream *relayStream) { stream.conn.SetReadDeadline(time.Unix(1, 0)) }
+// interruptRead makes awaitPartner check the stream again. The caller holds relayPlaces.mu.
+func interruptRead(stream *relayStream) { stream.conn.SetReadDeadline(time.Unix(1, 0)) }
 
 // awaitPartner sends signs of life until the stream has a partner, has left, or has waited for too long. It reads from the stream
 // only to notice that it has left.
@@ -187,10 +187,10 @@ func (p *relayPlaces) awaitPartner(stream *relayStream) (partner *relayStream, a
 			p.mu.Unlock()
 			return partner, alive
 		}
-		stream.conn.SetReadDeadline(time.Now().Add(depot.StillWaitingInterval))
+		stream.conn.SetReadDeadline(time.Now().Add(depot.RelayHeartbeatInterval))
 		p.mu.Unlock()
 
-		if !first && send(stream.conn, []byte{depot.RelayStillWaiting}) != nil {
+		if !first && writeWithTimeout(stream.conn, []byte{depot.RelayStillWaiting}) != nil {
 			alive = false
 			continue
 		}
@@ -206,8 +206,8 @@ func (p *relayPlaces) isEmpty() bool {
 	return p.streamCount == 0
 }
 
-// closeEnded closes the streams of the places for which ended() returns true.
-func (p *relayPlaces) closeEnded(ended func(signer string, until time.Time) bool) {
+// closeStreamsIf closes the streams of the places for which ended() returns true.
+func (p *relayPlaces) closeStreamsIf(ended func(signer string, until time.Time) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -236,6 +236,6 @@ func (p *relayPlaces) close() {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
-	p.closeEnded(func(string, time.Time) bool { return true })
-	p.requests.Wait()
+	p.closeStreamsIf(func(string, time.Time) bool { return true })
+	p.activeStreams.Wait()
 }

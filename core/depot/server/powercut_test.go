@@ -20,18 +20,18 @@ func TestOutputIsFlushedBeforeResponse(t *testing.T) { // R39
 		disk.Watch(f.config.DataDir)
 		reservation := f.reservation(1 << 20)
 		o := newObject()
-		slot := filepath.Join(f.server.store.slotsDir, filepath.Dir(o.Name()))
+		slot := filepath.Join(f.server.slotStore.slotsDir, filepath.Dir(o.Name()))
 
 		must(t, f.put(reservation, o, "one"))
 		disk.Require(slot)
 
-		o.Number++
+		o.SequenceNumber++
 		must(t, f.put(reservation, o, "two"))
 		disk.Require(slot)
 
 		grant, err := reservation.Grant(o.Slot)
 		must(t, err)
-		writer := depot.NewWriter(&grant, depot.Route{})
+		writer := depot.NewSlotWriter(&grant, depot.Route{})
 		defer writer.Close()
 		must(t, writer.ReplaceOutput(t.Context(), o.Slot, []byte("one two")))
 		disk.Require(slot)
@@ -42,11 +42,11 @@ func TestRepeatedUploadCompletesFlush(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		o := newObject()
-		slot := filepath.Join(f.server.store.slotsDir, filepath.Dir(o.Name()))
+		slot := filepath.Join(f.server.slotStore.slotsDir, filepath.Dir(o.Name()))
 
 		// The sweep at startup removes a slot that has no record.
 		reservation := f.reservation(1 << 20)
-		must(t, f.put(reservation, depot.Object{Slot: o.Slot, Stream: depot.StreamOutput, Number: 1}, "two"))
+		must(t, f.put(reservation, depot.Object{Slot: o.Slot, Stream: depot.StreamOutput, SequenceNumber: 1}, "two"))
 		disk.Watch(slot)
 		must(t, os.WriteFile(filepath.Join(slot, firstOutputName), nil, 0o600))
 
@@ -61,7 +61,7 @@ func TestShelfIsFlushedBeforeResponse(t *testing.T) {
 		f.stop()
 		f.config.DataDir = filepath.Join(disk.Watch(t.TempDir()), "new", "depot")
 		f.start()
-		disk.Require(f.server.shelves.dir, f.server.store.slotsDir, filepath.Join(f.config.DataDir, identityFile))
+		disk.Require(f.server.shelves.dir, f.server.slotStore.slotsDir, filepath.Join(f.config.DataDir, identityFile))
 
 		must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "version", []byte("files"), time.Time{}))
 		disk.Require(f.server.shelves.dir)
@@ -76,11 +76,11 @@ func TestSignersAreFlushed(t *testing.T) { // R46
 		f := newFixture(t)
 		disk.Watch(f.config.DataDir)
 
-		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
-		disk.Require(f.server.teamsPath)
+		must(t, f.server.storeMemberList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
+		disk.Require(f.server.teamListsDir)
 
 		must(t, f.server.storeInvitedKey(invitation.DepotEntry{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
-		disk.Require(f.server.invitedPath)
+		disk.Require(f.server.invitedKeysDir)
 	})
 }
 
@@ -91,14 +91,14 @@ func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
 		reservation := f.reservation(1 << 20)
 		first := newObject()
 		must(t, f.put(reservation, first, "one"))
-		must(t, f.put(reservation, depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, Number: 1}, "two"))
+		must(t, f.put(reservation, depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, SequenceNumber: 1}, "two"))
 
-		s := f.server.store
+		s := f.server.slotStore
 		upload := filepath.Join(f.config.DataDir, "upload")
 		must(t, durable.WriteFile(upload, []byte("one two"), 0o600))
 
 		// With a file in place of this directory, the replacement stops where it would move the parts.
-		must(t, errors.Join(os.Remove(s.retired.dir), os.WriteFile(s.retired.dir, nil, 0o600)))
+		must(t, errors.Join(os.Remove(s.retiredParts.dir), os.WriteFile(s.retiredParts.dir, nil, 0o600)))
 		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.QuotaCost(7), time.Now(), removerKey{}) == nil {
 			t.Fatal("got no error, want an interrupted replacement")
 		}

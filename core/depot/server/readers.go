@@ -23,40 +23,40 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// chainedTeam is the stored list of a team with a chain. It does not change.
-type chainedTeam struct {
+// verifiedTeam is the stored list of a team with a chain. It does not change.
+type verifiedTeam struct {
 	*teamlist.InForce
 	shelfID string // its depot.ShelfID
 }
 
 // teamCache spares each request that reads the verification of the lists. It is safe for concurrent use.
 type teamCache struct {
-	mu     sync.Mutex
-	byName map[string]cachedTeam
+	mu       sync.Mutex
+	byTeamID map[string]cachedTeam
 }
 
 type cachedTeam struct {
 	fileInfo os.FileInfo
-	team     *chainedTeam // nil without a chain
+	team     *verifiedTeam // nil without a chain
 }
 
-// chainedTeams returns the teams by ID. It looks at each file, because the depot's operator can remove one.
-func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
+// verifiedTeams returns the teams by ID. It looks at each file, because the depot's operator can remove one.
+func (s *Server) verifiedTeams() (map[string]*verifiedTeam, error) {
 	s.teamCache.mu.Lock()
 	defer s.teamCache.mu.Unlock()
 
-	entries, err := os.ReadDir(s.teamsPath)
+	entries, err := os.ReadDir(s.teamListsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 
 	current := map[string]cachedTeam{}
-	teams := map[string]*chainedTeam{}
+	teams := map[string]*verifiedTeam{}
 	for _, e := range entries {
 		if !teamlist.IsTeamID(e.Name()) {
 			continue
 		}
-		cached, err := s.teamCache.byName[e.Name()].reloadIfChanged(filepath.Join(s.teamsPath, e.Name()))
+		cached, err := s.teamCache.byTeamID[e.Name()].reloadIfChanged(filepath.Join(s.teamListsDir, e.Name()))
 		if err != nil {
 			return nil, err
 		}
@@ -66,7 +66,7 @@ func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 		}
 	}
 
-	s.teamCache.byName = current
+	s.teamCache.byTeamID = current
 	return teams, nil
 }
 
@@ -78,7 +78,7 @@ func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	text, err := artifact.ReadFile(path, signerfile.MaxTeamText)
 	c = cachedTeam{fileInfo: file}
 	if inForce, _ := teamlist.Load(text); inForce != nil { // a damaged chain counts as none
-		c.team = &chainedTeam{inForce, depot.ShelfID(string(inForce.Head.TeamDigest()))}
+		c.team = &verifiedTeam{inForce, depot.ShelfID(string(inForce.Head.TeamDigest()))}
 	}
 	return c, err
 }
@@ -90,8 +90,8 @@ var (
 )
 
 // requestedTeam returns the team whose ID is in the path.
-func (s *Server) requestedTeam(r *http.Request) (*chainedTeam, error) {
-	teams, err := s.chainedTeams()
+func (s *Server) requestedTeam(r *http.Request) (*verifiedTeam, error) {
+	teams, err := s.verifiedTeams()
 	team := teams[r.PathValue("team")]
 	if team == nil && err == nil {
 		err = errNoTeam
@@ -119,18 +119,18 @@ func (s *Server) issuePass(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusForbidden, "your SSH key has expired or is not in the depot's copy of the team's member list"}
 	}
 
-	if err := s.checkPassRequest(signed.Text, team.Head.Team); err != nil {
+	if err := s.checkPassRequest(signed.SignedText, team.Head.Team); err != nil {
 		return err
 	}
 
-	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{ExpiresAt: s.now().Add(depot.PassLifetime), Signer: signer})
-	io.WriteString(w, reservation.PassFor(team.Head.Team).Reveal())
+	reservation := depot.NewSignedReservation(s.identity.reservationSecret, depot.ReservationTerms{ExpiresAt: s.now().Add(depot.PassLifetime), SignerFingerprint: signer})
+	io.WriteString(w, reservation.PassToken(team.Head.Team).Reveal())
 	return nil
 }
 
 func (s *Server) checkPassRequest(text []byte, team string) error {
 	var request depot.PassRequest
-	if json.Unmarshal(text, &request) != nil || request.Pin != s.Pin() || request.Team != team {
+	if json.Unmarshal(text, &request) != nil || request.DepotPin != s.Pin() || request.Team != team {
 		return errSignature
 	}
 	if s.now().Sub(request.SignedAt).Abs() > maxRequestAge {
@@ -139,7 +139,7 @@ func (s *Server) checkPassRequest(text []byte, team string) error {
 	return nil
 }
 
-func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) listAdminTeams(w http.ResponseWriter, r *http.Request) error {
 	var signed depot.SignedRequest
 	if json.NewDecoder(io.LimitReader(r.Body, maxReservationRequest)).Decode(&signed) != nil {
 		return errNotValid
@@ -155,11 +155,11 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.checkPassRequest(signed.Text, ""); err != nil {
+	if err := s.checkPassRequest(signed.SignedText, ""); err != nil {
 		return err
 	}
 
-	teams, err := s.chainedTeams()
+	teams, err := s.verifiedTeams()
 	for _, id := range slices.Sorted(maps.Keys(teams)) {
 		if teams[id].Head.IsAdmin(signer) {
 			fmt.Fprintln(w, id)
@@ -170,13 +170,13 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 }
 
 // keyForToken returns the key of the team that a request's token stands for. The token must be for one of the slots.
-func (s *Server) keyForToken(r *http.Request, team *chainedTeam, slots ...string) (teamlist.Key, error) {
+func (s *Server) keyForToken(r *http.Request, team *verifiedTeam, slots ...string) (teamlist.Key, error) {
 	token := secret.FromString(cmp.Or(r.URL.Query().Get("token"), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")))
 	for _, slot := range slots {
-		terms, valid := depot.CheckToken(s.identity.secret, token, slot)
-		key, present := teamlist.FindKey(team.Keys, terms.Signer)
+		terms, valid := depot.CheckToken(s.identity.reservationSecret, token, slot)
+		key, present := teamlist.FindKey(team.Keys, terms.SignerFingerprint)
 		if valid && present && s.now().Before(terms.ExpiresAt) && !s.isKeyExpired(key.Signer) {
-			s.unauthenticated.markAuthenticated(r)
+			s.unauthenticatedConns.markAuthenticated(r)
 			return key, s.checkRestoreAccess(key.Fingerprint)
 		}
 	}
@@ -184,7 +184,7 @@ func (s *Server) keyForToken(r *http.Request, team *chainedTeam, slots ...string
 }
 
 // authenticatePass returns the requested team, and the key whose pass the request has.
-func (s *Server) authenticatePass(r *http.Request) (*chainedTeam, teamlist.Key, error) {
+func (s *Server) authenticatePass(r *http.Request) (*verifiedTeam, teamlist.Key, error) {
 	team, err := s.requestedTeam(r)
 	if err != nil {
 		return nil, teamlist.Key{}, err
@@ -194,8 +194,8 @@ func (s *Server) authenticatePass(r *http.Request) (*chainedTeam, teamlist.Key, 
 }
 
 // ownerOfShelf returns the team that has a shelf, or nil unless the depot is that team's carrier.
-func (s *Server) ownerOfShelf(id string) (*chainedTeam, error) {
-	teams, err := s.chainedTeams()
+func (s *Server) ownerOfShelf(id string) (*verifiedTeam, error) {
+	teams, err := s.verifiedTeams()
 	for _, team := range teams {
 		if team.shelfID == id && team.Head.Carrier == teamlist.CarrierDepot {
 			return team, nil
@@ -204,8 +204,8 @@ func (s *Server) ownerOfShelf(id string) (*chainedTeam, error) {
 	return nil, err
 }
 
-// checkMayRead returns a refusal unless the request may list a shelf, or get the object that it names.
-func (s *Server) checkMayRead(r *http.Request) error {
+// authorizeShelfRead returns a refusal unless the request may list a shelf, or get the object that it names.
+func (s *Server) authorizeShelfRead(r *http.Request) error {
 	id := r.PathValue("id")
 	if !isDigest(id) {
 		return errNotValid
@@ -225,14 +225,14 @@ func (s *Server) checkMayRead(r *http.Request) error {
 		return errNoTeam
 	}
 
-	_, err = s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team), depot.ShelfTokenScope(id), depot.ObjectTokenScope(path))
+	_, err = s.keyForToken(r, team, depot.PassTokenScope(team.Head.Team), depot.ShelfTokenScope(id), depot.ShelfObjectTokenScope(path))
 	return err
 }
 
 // allowsTokenlessRead reports whether an order from before the team's upgrade can still name an object, without a token.
 func (s *Server) allowsTokenlessRead(path string, firstPack objectMeta) bool {
 	l, _ := s.shelves.firstWithPrefix(path, s.now())
-	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxReservationLifetime
+	return l.Path == path && strings.Contains(path, "/"+depot.StreamFiles+".") && l.StoredAt.Before(firstPack.StoredAt) && s.now().Sub(firstPack.StoredAt) < depot.MaxReservationLifetime
 }
 
 // checkListDigest refuses an upload that names another list than the depot has (see depot.WithListDigest).

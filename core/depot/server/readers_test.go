@@ -53,7 +53,7 @@ func newStoredTeam(t *testing.T) storedTeam {
 	must(t, err)
 	inForce, err := teamlist.FromFirstUpdate(teamlist.Update{First: f.first.Digest, Head: f.first.Digest, Lists: []teamlist.File{f.first.File}})
 	must(t, err)
-	must(t, f.server.storeList(inForce.FlatList(inForce.InitialUpdate()), ""))
+	must(t, f.server.storeMemberList(inForce.FlatList(inForce.InitialUpdate()), ""))
 	return f
 }
 
@@ -70,12 +70,12 @@ func (f storedTeam) expect(status int, method, target, pass string, body []byte)
 	return w.Body.String()
 }
 
-func signedBody[T depot.PassRequest | depot.TeamRequest | depot.ReservationRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
+func signedBody[T depot.PassRequest | depot.MemberListRequest | depot.ReservationRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
 	text, err := json.Marshal(request)
 	must(t, err)
 	signature, err := artifact.Sign(text, by, namespace)
 	must(t, err)
-	body, err := json.Marshal(depot.SignedRequest{Text: text, Signature: string(signature)})
+	body, err := json.Marshal(depot.SignedRequest{SignedText: text, Signature: string(signature)})
 	must(t, err)
 	return body
 }
@@ -84,16 +84,16 @@ func (f storedTeam) directory() string { return depot.PathDirectories + f.first.
 
 func (f storedTeam) askForPass(status int, by ssh.Signer, changes ...func(*depot.PassRequest)) string {
 	f.t.Helper()
-	request := depot.PassRequest{Pin: f.server.Pin(), Team: f.first.Team, SignedAt: f.server.now()}
+	request := depot.PassRequest{DepotPin: f.server.Pin(), Team: f.first.Team, SignedAt: f.server.now()}
 	for _, change := range changes {
 		change(&request)
 	}
 	return f.expect(status, "POST", f.directory()+"/pass", "", signedBody(f.t, by, wire.NamespacePass, request))
 }
 
-func (f storedTeam) deposit(status int, pass string, list teamlist.Digest, pack depot.Pack, envelopes ...depot.Envelope) {
+func (f storedTeam) deposit(status int, pass string, list teamlist.Digest, pack depot.DirectoryPack, envelopes ...depot.KeyEnvelope) {
 	f.t.Helper()
-	body, err := json.Marshal(depot.Deposit{List: string(list), Pack: &pack, Envelopes: envelopes})
+	body, err := json.Marshal(depot.DirectoryDeposit{ListDigest: string(list), Pack: &pack, Envelopes: envelopes})
 	must(f.t, err)
 	f.expect(status, "POST", f.directory(), pass, body)
 }
@@ -102,7 +102,7 @@ func TestPassRequiresFreshRequestByCurrentKey(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	f.askForPass(http.StatusOK, f.job)
 	f.askForPass(http.StatusForbidden, f.signer)
-	f.askForPass(http.StatusBadRequest, f.job, func(r *depot.PassRequest) { r.Pin = "other" })
+	f.askForPass(http.StatusBadRequest, f.job, func(r *depot.PassRequest) { r.DepotPin = "other" })
 	f.askForPass(http.StatusBadRequest, f.job, func(r *depot.PassRequest) { r.Team = rand.Text() })
 	f.askForPass(http.StatusBadRequest, f.job, func(r *depot.PassRequest) { r.SignedAt = r.SignedAt.Add(-2 * time.Hour) })
 	f.askForPass(http.StatusBadRequest, f.job, func(r *depot.PassRequest) { r.SignedAt = r.SignedAt.Add(2 * time.Hour) })
@@ -127,14 +127,14 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	reads(http.StatusOK, job)
 	reads(http.StatusOK, member)
 	reads(http.StatusUnauthorized, "")
-	terms := depot.Terms{ExpiresAt: time.Now().Add(time.Hour), Signer: f.first.Signer}
-	reads(http.StatusUnauthorized, depot.NewSignedReservation(f.server.identity.secret, terms).PassFor(rand.Text()).Reveal())
+	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SignerFingerprint: f.first.Signer}
+	reads(http.StatusUnauthorized, depot.NewSignedReservation(f.server.identity.reservationSecret, terms).PassToken(rand.Text()).Reveal())
 
 	list := f.first.List
 	list.Members = slices.Delete(slices.Clone(list.Members), 1, 2)
 	removal, err := teamlist.SignList(list, memberKey{f.admin}, f.first)
 	must(t, err)
-	f.deposit(http.StatusOK, admin, removal.Digest, depot.Pack{Lists: map[string][]byte{"2": removal.File}})
+	f.deposit(http.StatusOK, admin, removal.Digest, depot.DirectoryPack{MemberLists: map[string][]byte{"2": removal.File}})
 	reads(http.StatusUnauthorized, member)
 
 	f.ahead.Store(int64(11 * time.Minute))
@@ -147,18 +147,18 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 func TestDirectoryChangeRequiresFullKeyAndCurrentList(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	pass := f.askForPass(http.StatusOK, f.member)
-	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{})
-	f.deposit(http.StatusForbidden, f.askForPass(http.StatusOK, f.job), f.first.Digest, depot.Pack{})
-	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{}, depot.Envelope{Invitation: strings.Repeat("a", 64)})
-	f.deposit(http.StatusBadRequest, pass, f.first.Digest, depot.Pack{}, depot.Envelope{Invitation: "../" + strings.Repeat("a", 61)})
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{})
+	f.deposit(http.StatusForbidden, f.askForPass(http.StatusOK, f.job), f.first.Digest, depot.DirectoryPack{})
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{}, depot.KeyEnvelope{InvitationName: strings.Repeat("a", 64)})
+	f.deposit(http.StatusBadRequest, pass, f.first.Digest, depot.DirectoryPack{}, depot.KeyEnvelope{InvitationName: "../" + strings.Repeat("a", 61)})
 
 	second, err := teamlist.SignList(f.first.List, memberKey{f.admin}, f.first)
 	must(t, err)
-	withList := depot.Pack{Lists: map[string][]byte{"2": second.File}}
+	withList := depot.DirectoryPack{MemberLists: map[string][]byte{"2": second.File}}
 	f.deposit(http.StatusConflict, pass, f.first.Digest, withList)
-	f.deposit(http.StatusConflict, pass, second.Digest, depot.Pack{})
+	f.deposit(http.StatusConflict, pass, second.Digest, depot.DirectoryPack{})
 	f.deposit(http.StatusOK, pass, second.Digest, withList)
-	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.Pack{})
+	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.DirectoryPack{})
 
 	for list, want := range map[teamlist.Digest]error{second.Digest: nil, f.first.Digest: errListMismatch} {
 		r := httptest.NewRequest("PUT", "/?list="+string(list), nil)
@@ -173,7 +173,7 @@ func TestTeamRequestIsValidForOneDepotAndTeam(t *testing.T) { // R37, R49
 	f := newStoredTeam(t)
 	ask := func(status int, team, pin string) {
 		t.Helper()
-		f.expect(status, "POST", depot.PathTeam+"/"+team+"/chain", "", signedBody(t, f.member, wire.NamespaceDepotTeam, depot.TeamRequest{Pin: pin}))
+		f.expect(status, "POST", depot.PathTeam+"/"+team+"/chain", "", signedBody(t, f.member, wire.NamespaceDepotTeam, depot.MemberListRequest{DepotPin: pin}))
 	}
 	ask(http.StatusOK, f.first.Team, f.server.Pin())
 	ask(http.StatusBadRequest, f.first.Team, "other")

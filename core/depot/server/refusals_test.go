@@ -40,22 +40,22 @@ func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
 
 func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
 	f := newStoredTeam(t)
-	terms := depot.Terms{ExpiresAt: time.Now().Add(time.Hour), SlotLimitBytes: 1 << 20, Signer: f.first.Signer}
-	reservation, slot := depot.NewSignedReservation(f.server.identity.secret, terms), depot.RandomSlot()
-	valid := reservation.Token(slot).Reveal()
+	terms := depot.ReservationTerms{ExpiresAt: time.Now().Add(time.Hour), SlotLimitBytes: 1 << 20, SignerFingerprint: f.first.Signer}
+	reservation, slot := depot.NewSignedReservation(f.server.identity.reservationSecret, terms), depot.RandomSlot()
+	valid := reservation.SlotWriteToken(slot).Reveal()
 	object := depot.Object{Slot: slot, Stream: depot.StreamOutput}.Name()
 	directory, _, _ := strings.Cut(object, "/")
 	for name, token := range map[string]string{
 		"valid":         valid,
 		"missing":       "",
-		"other slot":    reservation.Token(depot.RandomSlot()).Reveal(),
-		"other depot":   depot.NewSignedReservation(secret.New(""), terms).Token(slot).Reveal(),
+		"other slot":    reservation.SlotWriteToken(depot.RandomSlot()).Reveal(),
+		"other depot":   depot.NewSignedReservation(secret.New(""), terms).SlotWriteToken(slot).Reveal(),
 		"altered terms": "1" + valid,
 	} {
 		for _, path := range []string{depot.PathObjects + object, depot.PathUploads + object, depot.PathOutputs + directory} {
 			r := httptest.NewRequest("PUT", path, strings.NewReader("x"))
 			r.Header.Set("Authorization", "Bearer "+token)
-			r.Header.Set(depot.HeaderUpload, strings.Repeat("a", 64))
+			r.Header.Set(depot.HeaderUploadMAC, strings.Repeat("a", 64))
 			r.Header.Set(depot.HeaderOffset, "0")
 			w := httptest.NewRecorder()
 			f.server.routes().ServeHTTP(w, r)
@@ -82,7 +82,7 @@ func TestRestoreSuspendsPassesRelaysAndInvitations(t *testing.T) { // R54
 func TestOnlyAdministratorListsTeam(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	list := func(status int, by ssh.Signer, pin string) bool {
-		body := signedBody(t, by, wire.NamespacePass, depot.PassRequest{Pin: pin, SignedAt: time.Now()})
+		body := signedBody(t, by, wire.NamespacePass, depot.PassRequest{DepotPin: pin, SignedAt: time.Now()})
 		return strings.Contains(f.expect(status, "POST", depot.PathOwnTeams, "", body), f.first.Team)
 	}
 	if !list(http.StatusOK, f.admin, f.server.Pin()) || list(http.StatusOK, f.member, f.server.Pin()) {
@@ -95,26 +95,26 @@ func TestTeamRequestRequiresFullKey(t *testing.T) { // R46, R49
 	f := newStoredTeam(t)
 	for by, status := range map[ssh.Signer]int{f.member: http.StatusOK, f.job: http.StatusForbidden, f.viewer: http.StatusForbidden} {
 		f.expect(status, "POST", depot.PathTeam+"/"+f.first.Team+"/chain", "",
-			signedBody(t, by, wire.NamespaceDepotTeam, depot.TeamRequest{Pin: f.server.Pin()}))
+			signedBody(t, by, wire.NamespaceDepotTeam, depot.MemberListRequest{DepotPin: f.server.Pin()}))
 	}
 }
 
 func TestDirectoryChangeIsEncryptedForCurrentKey(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	pass := f.askForPass(http.StatusOK, f.member)
-	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{Key: f.first.DirectoryKey, Sealed: []byte("x")})
-	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.Pack{Key: "former", Sealed: []byte("x")})
-	f.deposit(http.StatusConflict, pass, "", depot.Pack{Key: f.first.DirectoryKey, Sealed: []byte("x")})
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{RecipientKey: f.first.DirectoryKey, SealedFiles: []byte("x")})
+	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.DirectoryPack{RecipientKey: "former", SealedFiles: []byte("x")})
+	f.deposit(http.StatusConflict, pass, "", depot.DirectoryPack{RecipientKey: f.first.DirectoryKey, SealedFiles: []byte("x")})
 }
 
 func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
 	f := newStoredTeam(t)
 	pass := f.askForPass(http.StatusOK, f.member)
-	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{})
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.DirectoryPack{})
 	shelf := depot.PathShelves + depot.ShelfID(string(f.first.Digest))
 	f.expect(http.StatusOK, "GET", shelf, pass, nil)
 	f.expect(http.StatusUnauthorized, "GET", shelf, "", nil)
-	must(t, os.Remove(filepath.Join(f.server.teamsPath, f.first.Team)))
+	must(t, os.Remove(filepath.Join(f.server.teamListsDir, f.first.Team)))
 	f.expect(depot.StatusNoTeam, "GET", shelf, "", nil)
 }
 
@@ -122,7 +122,7 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 	f, job := newFixture(t), newSigner(t)
 	f.sendNewTeam(newSigner(t), job)
 	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareOfMax} {
-		err := f.server.putWithinShare(ssh.FingerprintSHA256(job.PublicKey()), size, quota{1 << 20, errShareOfMax}, func(bool) error { return nil })
+		err := f.server.putWithinKeyQuota(ssh.FingerprintSHA256(job.PublicKey()), size, quota{1 << 20, errShareOfMax}, func(bool) error { return nil })
 		if !errors.Is(err, want) {
 			t.Errorf("%d bytes: got %v, want %v", size, err, want)
 		}
@@ -132,7 +132,7 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 func TestRelaySlotsAreLimited(t *testing.T) { // R50
 	var p relayPlaces
 	for i := range 1001 {
-		if err := p.admit(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(relayStream)); (err == nil) != (i < 1000) {
+		if err := p.addStream(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(relayStream)); (err == nil) != (i < 1000) {
 			t.Fatalf("slot %d: got %v", i, err)
 		}
 	}
@@ -170,7 +170,7 @@ func TestRestoreAcceptsOnlyDepotFiles(t *testing.T) { // R54
 }
 
 func TestLimitsOnUnknownCallersAreAsDocumented(t *testing.T) { // R19
-	if maxLingering != 96 || authGracePeriod != 3*time.Second || maxUnverifiedBytes != 16<<20 {
-		t.Errorf("got %d callers beyond %v, and %d bytes", maxLingering, authGracePeriod, maxUnverifiedBytes)
+	if maxPastGrace != 96 || authGracePeriod != 3*time.Second || maxUnverifiedBytes != 16<<20 {
+		t.Errorf("got %d callers beyond %v, and %d bytes", maxPastGrace, authGracePeriod, maxUnverifiedBytes)
 	}
 }

@@ -23,9 +23,9 @@ func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 
-	terms, err := s.authorize(r, depot.RelayTokenScope(name, party))
+	terms, err := s.authorizeToken(r, depot.RelayTokenScope(name, party))
 	if err == nil {
-		err = s.checkRestoreAccess(terms.Signer)
+		err = s.checkRestoreAccess(terms.SignerFingerprint)
 	}
 	if err != nil {
 		return err
@@ -35,15 +35,15 @@ func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !mayRelay(keys, terms.Signer) { // the tokens can come from any reservation
+	if !mayRelay(keys, terms.SignerFingerprint) { // the tokens can come from any reservation
 		return errNoRelay
 	}
 
 	stream := &relayStream{party: party}
-	if err := s.places.admit(placeKey{name, terms.Signer}, terms.ExpiresAt, stream); err != nil {
+	if err := s.relayPlaces.addStream(placeKey{name, terms.SignerFingerprint}, terms.ExpiresAt, stream); err != nil {
 		return err
 	}
-	defer s.places.remove(stream)
+	defer s.relayPlaces.removeStream(stream)
 
 	conn, _, err := http.NewResponseController(w).Hijack() // a party sends nothing before it is joined
 	if err != nil {
@@ -51,23 +51,23 @@ func (s *Server) serveRelay(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer conn.Close()
 
-	if send(conn, []byte(upgradeResponse)) == nil {
-		s.places.serveStream(stream, conn)
+	if writeWithTimeout(conn, []byte(upgradeResponse)) == nil {
+		s.relayPlaces.pairAndRelay(stream, conn)
 	}
 
 	return nil
 }
 
-func send(conn net.Conn, data []byte) error {
+func writeWithTimeout(conn net.Conn, data []byte) error {
 	conn.SetWriteDeadline(time.Now().Add(streamIdleTimeout))
 	_, err := conn.Write(data)
 	return err
 }
 
-// watchPlaces cuts the streams whose reservation has expired or whose key was removed. When the context ends, it cuts all
+// cutRevokedRelays cuts the streams whose reservation has expired or whose key was removed. When the context ends, it cuts all
 // streams and waits for their requests.
-func (s *Server) watchPlaces(ctx context.Context) {
-	defer s.places.close()
+func (s *Server) cutRevokedRelays(ctx context.Context) {
+	defer s.relayPlaces.close()
 	for {
 		select {
 		case <-ctx.Done():
@@ -75,12 +75,12 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		case <-time.After(watchPlacesInterval):
 		}
 
-		if s.places.isEmpty() {
+		if s.relayPlaces.isEmpty() {
 			continue
 		}
 
 		keys, err := s.authorizedKeys()
-		s.places.closeEnded(func(signer string, until time.Time) bool {
+		s.relayPlaces.closeStreamsIf(func(signer string, until time.Time) bool {
 			return !s.now().Before(until) || (err == nil && !mayRelay(keys, signer))
 		})
 	}
@@ -97,7 +97,7 @@ func copyRelay(to, from net.Conn) {
 	for {
 		from.SetReadDeadline(time.Now().Add(streamIdleTimeout))
 		n, err := io.ReadAtLeast(from, buffer, 1)
-		if err != nil || send(to, buffer[:n]) != nil {
+		if err != nil || writeWithTimeout(to, buffer[:n]) != nil {
 			return
 		}
 	}

@@ -21,23 +21,23 @@ const (
 // emergencyReserve lets a member take back or remove a release in a full depot, because freeing space needs some space. It is an
 // allowance beyond the depot's limit, and a file that holds as much of the disk. It is safe for concurrent use.
 type emergencyReserve struct {
-	file      string
-	openUntil atomic.Int64 // in Unix seconds
+	fillerPath string
+	openUntil  atomic.Int64 // in Unix seconds
 }
 
 func (r *emergencyReserve) isOpen() bool { return time.Now().Unix() < r.openUntil.Load() }
 
 func (r *emergencyReserve) openTemporarily() {
 	r.openUntil.Store(time.Now().Add(reserveOpenDuration).Unix())
-	os.Remove(r.file) // an earlier command can have used it up
+	os.Remove(r.fillerPath) // an earlier command can have used it up
 }
 
-// refill writes the file if it is missing, and if the disk has enough free bytes.
-func (r *emergencyReserve) refill(free int64) error {
-	if _, err := os.Stat(r.file); err == nil || r.isOpen() || free < reserveBytes {
+// restoreFiller writes the file if it is missing, and if the disk has enough free bytes.
+func (r *emergencyReserve) restoreFiller(free int64) error {
+	if _, err := os.Stat(r.fillerPath); err == nil || r.isOpen() || free < reserveBytes {
 		return nil
 	}
 	filler := make([]byte, reserveBytes)
 	rand.Read(filler) // a file system can compress zeros
-	return durable.WriteFile(r.file, filler, 0o600)
+	return durable.WriteFile(r.fillerPath, filler, 0o600)
 }

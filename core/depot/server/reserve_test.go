@@ -13,15 +13,15 @@ func TestOnlyMemberOpensReserveOfFullDepot(t *testing.T) { // R53
 	f := newFixture(t)
 	job := newSigner(t)
 	team := f.sendNewTeam(newSigner(t), job)
-	f.server.store.usedBytes.Store(f.config.LimitBytes)
+	f.server.slotStore.usedBytes.Store(f.config.LimitBytes)
 	ofJob, ofMember := need(job, wire.NamespaceRoom, time.Hour, 1), need(f.signer, wire.NamespaceRoom, time.Hour, 1)
-	ofJob.Urgent = true
+	ofJob.UseEmergencySpace = true
 	for _, refused := range []depot.ReserveOptions{ofJob, ofMember} {
 		_, err := f.Reserve(t.Context(), refused)
 		wantStatus(t, err, http.StatusInsufficientStorage)
 	}
 
-	ofMember.Urgent = true
+	ofMember.UseEmergencySpace = true
 	reservation, err := f.Reserve(t.Context(), ofMember)
 	must(t, err)
 	must(t, f.Shelf(team).Put(t.Context(), reservation, "releases/till/version", []byte("removal"), time.Time{}))

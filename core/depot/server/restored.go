@@ -61,7 +61,7 @@ func bearerToken(r *http.Request) secret.Text {
 	return secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 }
 
-func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) admitRestoringKey(w http.ResponseWriter, r *http.Request) error {
 	key, err := keyInBody(r)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
 
 	var answer depot.RestoreState
 	if state != nil {
-		answer = depot.RestoreState{Restored: true, Saved: state.Saved}
+		answer = depot.RestoreState{IsRestoredAndClosed: true, SavedListsAndKeys: state.Saved}
 	}
 
 	return json.NewEncoder(w).Encode(answer)
@@ -92,12 +92,12 @@ func keyInBody(r *http.Request) (ssh.PublicKey, error) {
 	return key, nil
 }
 
-func (s *Server) endRestore(_ http.ResponseWriter, r *http.Request) error {
+func (s *Server) finishRestore(_ http.ResponseWriter, r *http.Request) error {
 	if state, err := s.restoreMark.VerifySecret(bearerToken(r)); state == nil {
 		return restoreRefusal(err)
 	}
 	s.log.Info("the restored depot is up to date")
-	return clearRestoreMark(filepath.Dir(s.teamsPath), s.restoreMark)
+	return clearRestoreMark(filepath.Dir(s.teamListsDir), s.restoreMark)
 }
 
 func clearRestoreMark(dir string, mark *restoremark.Mark) error {

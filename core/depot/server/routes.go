@@ -52,45 +52,45 @@ type router interface {
 
 // addRoutes registers all routes. Each needs a row in permissions_test.go, which says exactly who may call it.
 func (s *Server) addRoutes(mux router) {
-	mux.Handle("POST "+depot.PathRooms, s.handle(s.grantReservation))                    // a signer
-	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))                  // the holder of an invitation
-	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                               // a signer with all rights
-	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))              // a signer with all rights in that team
-	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getTeamState))             // everybody who knows the team's ID
-	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormerKeys))                 // everybody who knows the team's ID
-	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))              // the holder of the slot's token
-	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))              // everybody who knows the name
-	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput))            // the holder of the slot's token; see checkRemover
-	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                             // everybody; shares need the team's ID
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))               // the holder of the slot's delete token; see checkRemover
-	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploadHandler(s.slotDestination)) // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploadHandler(s.slotDestination)) // the same
-	mux.Handle("POST "+depot.PathRelays, s.handle(s.grantReservation))                   // a signer
-	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.serveRelay))       // the holder of the party's token
+	mux.Handle("POST "+depot.PathRooms, s.withErrorResponse(s.grantReservation))              // a signer
+	mux.Handle("POST "+depot.PathSigners, s.withErrorResponse(s.acceptInvitation))            // the holder of an invitation
+	mux.Handle("PUT "+depot.PathTeam, s.withErrorResponse(s.putMemberList))                   // a signer with all rights
+	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.withErrorResponse(s.serveListChain))   // a signer with all rights in that team
+	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.withErrorResponse(s.getTeamState))       // everybody who knows the team's ID
+	mux.Handle("GET "+depot.PathTeam+"/{id}", s.withErrorResponse(s.serveRemovedKeys))        // everybody who knows the team's ID
+	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.withErrorResponse(s.putObject))        // the holder of the slot's token
+	mux.Handle("GET "+depot.PathObjects+"{name...}", s.withErrorResponse(s.getObject))        // everybody who knows the name
+	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.withErrorResponse(s.replaceOutputParts))  // the holder of the slot's token; see checkRemover
+	mux.Handle("GET "+depot.PathUsage, s.withErrorResponse(s.getUsage))                       // everybody; shares need the team's ID
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.withErrorResponse(s.deleteSlot))         // the holder of the slot's delete token; see checkRemover
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploadHandler(s.authorizeSlotUpload))  // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploadHandler(s.authorizeSlotUpload))  // the same
+	mux.Handle("POST "+depot.PathRelays, s.withErrorResponse(s.grantReservation))             // a signer
+	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.withErrorResponse(s.serveRelay)) // the holder of the party's token
 
-	mux.Handle("POST "+depot.PathFetched, s.handle(s.grantReservation))          // a signer
-	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; see checkRemover
+	mux.Handle("POST "+depot.PathFetched, s.withErrorResponse(s.grantReservation))          // a signer
+	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.withErrorResponse(s.deleteFetched)) // a signer; see checkRemover
 
-	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                              // see checkMayRead
-	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))                 // the same
-	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf))           // a signer of the depot or of that team
-	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.shelfDestination)) // the same
-	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.shelfDestination)) // the same
+	mux.Handle("GET "+depot.PathShelves+"{id}", s.withErrorResponse(s.listShelf))                       // see authorizeShelfRead
+	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.withErrorResponse(s.getFromShelf))          // the same
+	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.withErrorResponse(s.deleteFromShelf))    // a signer of the depot or of that team
+	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.authorizeShelfUpload)) // the same
+	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploadHandler(s.authorizeShelfUpload)) // the same
 
-	mux.Handle("POST "+depot.PathShelfObjects+"{id}", s.handle(s.readManyFromShelf))     // see checkMayRead
-	mux.Handle("DELETE "+depot.PathShelfObjects+"{id}", s.handle(s.deleteManyFromShelf)) // a signer of the depot or of that team
+	mux.Handle("POST "+depot.PathShelfObjects+"{id}", s.withErrorResponse(s.readManyFromShelf))     // see authorizeShelfRead
+	mux.Handle("DELETE "+depot.PathShelfObjects+"{id}", s.withErrorResponse(s.deleteManyFromShelf)) // a signer of the depot or of that team
 
-	mux.Handle("POST "+depot.PathOwnTeams, s.handle(s.listOwnTeams))                                       // a signer
-	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.issuePass))                         // a present key of that team
-	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                           // the holder of its pass
-	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                         // the same, with all rights
-	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.handle(s.consumeInvitation)) // the same, if invited
+	mux.Handle("POST "+depot.PathOwnTeams, s.withErrorResponse(s.listAdminTeams))                                     // a signer
+	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.withErrorResponse(s.issuePass))                         // a present key of that team
+	mux.Handle("GET "+depot.PathDirectories+"{team}", s.withErrorResponse(s.serveDirectoryPage))                      // the holder of its pass
+	mux.Handle("POST "+depot.PathDirectories+"{team}", s.withErrorResponse(s.storeDeposit))                           // the same, with all rights
+	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.withErrorResponse(s.consumeInvitation)) // the same, if invited
 
-	mux.Handle("POST "+depot.PathRestore, s.handle(s.claimRestore)) // the holder of the restore's invitation
-	mux.Handle("DELETE "+depot.PathRestore, s.handle(s.endRestore)) // the same
+	mux.Handle("POST "+depot.PathRestore, s.withErrorResponse(s.admitRestoringKey)) // the holder of the restore's invitation
+	mux.Handle("DELETE "+depot.PathRestore, s.withErrorResponse(s.finishRestore))   // the same
 }
 
-func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
+func (s *Server) withErrorResponse(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := serve(w, r)
 		if err == nil {
@@ -122,29 +122,29 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 	}
 
 	var request depot.ReservationRequest
-	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
+	if json.Unmarshal(signed.SignedText, &request) != nil || request.DepotPin != s.Pin() {
 		return errSignature
 	}
 
-	s.unauthenticated.markAuthenticated(r)
+	s.unauthenticatedConns.markAuthenticated(r)
 	now := s.now()
 	switch {
-	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.IsViewOnly() }):
+	case !keySatisfies(keys, signer, func(key wire.Signer) bool { return !key.IsViewOnly() }):
 		return refusal{http.StatusForbidden, "your SSH key may only read status"}
 	case r.URL.Path == depot.PathRelays && !mayRelay(keys, signer):
 		return errNoRelay
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return errClockSkew
-	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxReservationLifetime || request.LimitBytes <= 0:
+	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxReservationLifetime || request.SlotLimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a storage reservation must have a size limit and expire within 45 days"}
-	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
-		s.store.reserve.openTemporarily()
-	case r.URL.Path == depot.PathRooms && s.store.usedBytes.Load()+depot.MaxPartBytes > s.store.limitBytes:
+	case request.Urgent && keySatisfies(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
+		s.slotStore.emergencyReserve.openTemporarily()
+	case r.URL.Path == depot.PathRooms && s.slotStore.usedBytes.Load()+depot.MaxPartBytes > s.slotStore.limitBytes:
 		return errMaxGiB
 	}
 
 	s.log.Info("made room", "signer", signer, "until", request.Until)
-	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{ExpiresAt: request.Until, SlotLimitBytes: request.LimitBytes, Signer: signer})
+	reservation := depot.NewSignedReservation(s.identity.reservationSecret, depot.ReservationTerms{ExpiresAt: request.Until, SlotLimitBytes: request.SlotLimitBytes, SignerFingerprint: signer})
 	io.WriteString(w, reservation.Secret().Reveal())
 	return nil
 }
@@ -155,11 +155,11 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 		return errNoObject
 	}
 
-	terms, err := s.authorize(r, name[1])
+	terms, err := s.authorizeToken(r, name[1])
 	if err != nil {
 		return err
 	}
-	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
+	if r.ContentLength < 0 || r.ContentLength > depot.MaxObjectBytes {
 		return errTooLarge
 	}
 
@@ -178,7 +178,7 @@ func (s *Server) refusalForPut(err error) error {
 	}
 
 	switch {
-	case wire.IsDiskFull(err) && s.store.statDisk().FreeInodesBelow(1):
+	case wire.IsDiskFull(err) && s.slotStore.statDisk().FreeInodesBelow(1):
 		return errNoInodes
 	case wire.IsDiskFull(err):
 		return errNoBytes
@@ -186,10 +186,10 @@ func (s *Server) refusalForPut(err error) error {
 	return err
 }
 
-// authorize returns the terms on which a request may write to a slot.
-func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
+// authorizeToken returns the terms on which a request may write to a slot.
+func (s *Server) authorizeToken(r *http.Request, slot string) (depot.ReservationTerms, error) {
 	token := secret.FromString(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
-	terms, valid := depot.CheckToken(s.identity.secret, token, slot)
+	terms, valid := depot.CheckToken(s.identity.reservationSecret, token, slot)
 	if !valid {
 		return terms, refusal{http.StatusForbidden, "the token is not valid for this object"}
 	}
@@ -202,11 +202,11 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 		return terms, err
 	}
 
-	if _, known := signerfile.Find(keys, terms.Signer); !known {
+	if _, known := signerfile.Find(keys, terms.SignerFingerprint); !known {
 		return terms, refusal{http.StatusForbidden, "the key that reserved this storage is not in the depot's signers file"}
 	}
 
-	s.unauthenticated.markAuthenticated(r)
+	s.unauthenticatedConns.markAuthenticated(r)
 	return terms, nil
 }
 
@@ -216,8 +216,8 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 		return errNoObject
 	}
 
-	arriving := s.uploads.isInProgress(uploadSlot(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
-	file, err := s.store.open(name[1], name[2], s.now())
+	arriving := s.partialUploads.isInProgress(uploadKeyFor(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
+	file, err := s.slotStore.open(name[1], name[2], s.now())
 	if errors.Is(err, fs.ErrNotExist) && arriving {
 		return refusal{http.StatusNotFound, depot.TextUploadInProgress}
 	}
@@ -234,7 +234,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
-	s.unauthenticated.markAuthenticated(r)
+	s.unauthenticatedConns.markAuthenticated(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(w, r, "", time.Time{}, downloadReader{content, newIdleDeadline(w)})
 }

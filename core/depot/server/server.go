@@ -38,31 +38,31 @@ type Config struct {
 
 // Server is a depot with its directory. The caller must close it.
 type Server struct {
-	signersPath string // the path of the file
-	teamsPath   string // the path of teamsDir
-	stagedPath  string // the path of stagedDir
-	invitedPath string // the path of invitedDir
-	log         *slog.Logger
-	now         func() time.Time
-	lockFile    *os.File
-	identity    identity
-	store       *store
-	shelves     *shelves
-	uploads     *partialUploads
-	places      relayPlaces
-	teamCache   teamCache
-	restoreMark *restoremark.Mark
+	signersPath    string // the path of the file
+	teamListsDir   string // the path of teamsDir
+	stagedListsDir string // the path of stagedDir
+	invitedKeysDir string // the path of invitedDir
+	log            *slog.Logger
+	now            func() time.Time
+	lockFile       *os.File
+	identity       identity
+	slotStore      *slotStore
+	shelves        *shelves
+	partialUploads *partialUploads
+	relayPlaces    relayPlaces
+	teamCache      teamCache
+	restoreMark    *restoremark.Mark
 
-	unauthenticated unauthenticatedConns
-	shares          shareCounters
+	unauthenticatedConns unauthenticatedConns
+	limitedKeyUsage      shareCounters
 
 	signersMu sync.Mutex
 }
 
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
-	s := &Server{signersPath: c.SignersFile, teamsPath: filepath.Join(c.DataDir, teamsDir), stagedPath: filepath.Join(c.DataDir, stagedDir),
-		invitedPath: filepath.Join(c.DataDir, invitedDir), restoreMark: restoremark.Open(c.DataDir), log: c.Log, now: c.Now}
+	s := &Server{signersPath: c.SignersFile, teamListsDir: filepath.Join(c.DataDir, teamsDir), stagedListsDir: filepath.Join(c.DataDir, stagedDir),
+		invitedKeysDir: filepath.Join(c.DataDir, invitedDir), restoreMark: restoremark.Open(c.DataDir), log: c.Log, now: c.Now}
 	_, err := s.authorizedKeys()
 	if err != nil {
 		return nil, err
@@ -74,17 +74,17 @@ func Open(c Config) (*Server, error) {
 
 	s.identity, err = loadIdentity(c.DataDir)
 	if err == nil {
-		s.store, err = openStore(c.DataDir, c.LimitBytes)
+		s.slotStore, err = openStore(c.DataDir, c.LimitBytes)
 	}
 	if err == nil {
-		s.shelves, err = openShelves(c.DataDir, s.store, c.Log)
+		s.shelves, err = openShelves(c.DataDir, s.slotStore, c.Log)
 	}
 	if err != nil {
 		s.Close()
 		return nil, err
 	}
 
-	s.uploads = &partialUploads{dir: s.store.incomingDir, idleLimitBytes: max(c.LimitBytes/8, depot.MaxObject), now: c.Now, bySlot: map[string]*partialUpload{}}
+	s.partialUploads = &partialUploads{dir: s.slotStore.incomingDir, maxIdleBytes: max(c.LimitBytes/8, depot.MaxObjectBytes), now: c.Now, byKey: map[string]*partialUpload{}}
 	return s, nil
 }
 
@@ -137,8 +137,8 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 		ReadTimeout:       idleTimeout, // see idleDeadline
 		WriteTimeout:      idleTimeout,
 		IdleTimeout:       70 * time.Second,
-		ConnContext:       s.unauthenticated.trackConn,
-		ConnState:         s.unauthenticated.onConnState,
+		ConnContext:       s.unauthenticatedConns.trackConn,
+		ConnState:         s.unauthenticatedConns.onConnState,
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // unauthenticated callers cause failed handshakes
 	}
@@ -148,7 +148,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	defer sweeping.Wait()
 	defer cancel()
 
-	sweeping.Go(func() { s.watchPlaces(ctx) })
+	sweeping.Go(func() { s.cutRevokedRelays(ctx) })
 	sweeping.Go(func() {
 		s.sweepUntilDone(ctx)
 		server.Close()
@@ -165,13 +165,13 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
-		s.uploads.sweep()
-		s.store.retired.sweep(s.now())
-		if err := s.store.reserve.refill(s.store.statDisk().FreeBytes); err != nil {
+		s.partialUploads.sweep()
+		s.slotStore.retiredParts.sweep(s.now())
+		if err := s.slotStore.emergencyReserve.restoreFiller(s.slotStore.statDisk().FreeBytes); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}
 
-		if err := errors.Join(s.store.sweep(s.now()), s.shelves.sweep(s.now())); err != nil {
+		if err := errors.Join(s.slotStore.removeExpiredSlots(s.now()), s.shelves.removeExpired(s.now())); err != nil {
 			s.log.Warn("cannot remove expired objects", "error", err)
 		}
 

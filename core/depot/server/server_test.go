@@ -106,7 +106,7 @@ func (f *fixture) putWith(reservation depot.Reservation, slot depot.Slot, o depo
 	grant, err := reservation.Grant(slot)
 	must(f.t, err)
 	grant.URL = f.url // a restart changes the port
-	writer := depot.NewWriter(&grant, depot.Route{})
+	writer := depot.NewSlotWriter(&grant, depot.Route{})
 	defer writer.Close()
 	return writer.Put(f.t.Context(), o, []byte(data))
 }
@@ -146,11 +146,11 @@ func TestOnlySignersGetReservations(t *testing.T) {
 func TestRequestForAnotherDepotIsRefused(t *testing.T) {
 	f := newFixture(t)
 	for pin, status := range map[string]int{f.server.Pin(): http.StatusOK, "sha256:00": http.StatusBadRequest} {
-		text, err := json.Marshal(depot.ReservationRequest{Pin: pin, SignedAt: time.Now(), Until: time.Now().Add(time.Hour), LimitBytes: 1})
+		text, err := json.Marshal(depot.ReservationRequest{DepotPin: pin, SignedAt: time.Now(), Until: time.Now().Add(time.Hour), SlotLimitBytes: 1})
 		must(t, err)
 		signature, err := artifact.Sign(text, f.signer, wire.NamespaceRoom)
 		must(t, err)
-		body, err := json.Marshal(depot.SignedRequest{Text: text, Signature: string(signature)})
+		body, err := json.Marshal(depot.SignedRequest{SignedText: text, Signature: string(signature)})
 		must(t, err)
 		answer := httptest.NewRecorder()
 		f.server.routes().ServeHTTP(answer, httptest.NewRequest(http.MethodPost, depot.PathRooms, bytes.NewReader(body)))
@@ -186,7 +186,7 @@ func TestObjectsSurviveRestartUnchanged(t *testing.T) {
 		t.Errorf("want the first content and the same pin, got %q, %v", data, err)
 	}
 
-	if used := f.server.store.usedBytes.Load(); used != depot.QuotaCost(5) {
+	if used := f.server.slotStore.usedBytes.Load(); used != depot.QuotaCost(5) {
 		t.Errorf("the depot counts %d bytes", used)
 	}
 }
@@ -197,11 +197,11 @@ func TestLimitsHold(t *testing.T) {
 	large := f.reservation(1 << 30)
 	o := newObject()
 	must(t, f.put(small, o, "a"))
-	o.Number++
+	o.SequenceNumber++
 	wantStatus(t, f.put(small, o, "b"), http.StatusRequestEntityTooLarge)
-	wantStatus(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObject+1)), http.StatusRequestEntityTooLarge)
-	must(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObject)))
-	wantStatus(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObject)), http.StatusInsufficientStorage)
+	wantStatus(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObjectBytes+1)), http.StatusRequestEntityTooLarge)
+	must(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObjectBytes)))
+	wantStatus(t, f.put(large, newObject(), strings.Repeat("x", depot.MaxObjectBytes)), http.StatusInsufficientStorage)
 }
 
 func TestExpiredObjectsAreRemoved(t *testing.T) {
@@ -209,18 +209,18 @@ func TestExpiredObjectsAreRemoved(t *testing.T) {
 	reservation := f.reservation(1 << 20)
 	o := newObject()
 	must(t, f.put(reservation, o, "data"))
-	must(t, f.server.store.sweep(f.config.Now()))
+	must(t, f.server.slotStore.removeExpiredSlots(f.config.Now()))
 	_, err := f.Get(t.Context(), o)
 	must(t, err)
 
 	f.ahead.Store(int64(2 * time.Hour))
-	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
+	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrObjectNotFound) {
 		t.Errorf("want no object, got %v", err)
 	}
 	wantStatus(t, f.put(reservation, newObject(), "late"), http.StatusGone)
-	must(t, f.server.store.sweep(f.config.Now()))
-	if left, _ := filepath.Glob(f.config.DataDir + "/slots/*"); len(left) > 0 || f.server.store.usedBytes.Load() != 0 {
-		t.Errorf("%v and %d bytes are left", left, f.server.store.usedBytes.Load())
+	must(t, f.server.slotStore.removeExpiredSlots(f.config.Now()))
+	if left, _ := filepath.Glob(f.config.DataDir + "/slots/*"); len(left) > 0 || f.server.slotStore.usedBytes.Load() != 0 {
+		t.Errorf("%v and %d bytes are left", left, f.server.slotStore.usedBytes.Load())
 	}
 }
 

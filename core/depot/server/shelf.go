@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// shelfPageSize is the number of names in one answer. With the longest names, it is still below the depot.MaxObject that clients read.
+// shelfPageSize is the number of names in one answer. With the longest names, it is still below the depot.MaxObjectBytes that clients read.
 const shelfPageSize = 12_000
 
 // shelfPath returns the objectMeta.Path of the object that a request names.
@@ -32,7 +32,7 @@ func shelfPath(r *http.Request) (string, error) {
 }
 
 func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
-	if err := s.checkMayRead(r); err != nil {
+	if err := s.authorizeShelfRead(r); err != nil {
 		return err
 	}
 
@@ -41,7 +41,7 @@ func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
 	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPageSize, s.now())
 	page := depot.ShelfPage{More: more}
 	for _, l := range labels {
-		page.Items = append(page.Items, depot.ShelfItem{Name: strings.TrimPrefix(l.Path, shelf), Size: l.Size, At: l.At})
+		page.Items = append(page.Items, depot.ShelfItem{Name: strings.TrimPrefix(l.Path, shelf), Size: l.Size, StoredAt: l.StoredAt})
 	}
 
 	w.Header().Set("Content-Type", "application/json")
@@ -54,7 +54,7 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	if err := s.checkMayRead(r); err != nil {
+	if err := s.authorizeShelfRead(r); err != nil {
 		return err
 	}
 
@@ -74,15 +74,15 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 // authorizeShelfWrite returns the key on whose behalf a request writes to a shelf, and whether that key has all rights there.
 func (s *Server) authorizeShelfWrite(r *http.Request) (fingerprint string, full bool, err error) {
 	id := r.PathValue("id")
-	terms, err := s.authorize(r, depot.ShelfTokenScope(id))
+	terms, err := s.authorizeToken(r, depot.ShelfTokenScope(id))
 	if err == nil {
-		err = s.checkRestoreAccess(terms.Signer)
+		err = s.checkRestoreAccess(terms.SignerFingerprint)
 	}
 	if err != nil {
 		return "", false, err
 	}
 
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	if err != nil {
 		return "", false, err
 	}
@@ -99,19 +99,19 @@ func (s *Server) authorizeShelfWrite(r *http.Request) (fingerprint string, full 
 	}
 
 	keys = slices.DeleteFunc(keys, s.isKeyExpired)
-	if _, found := signerfile.Find(keys, terms.Signer); !found {
+	if _, found := signerfile.Find(keys, terms.SignerFingerprint); !found {
 		return "", false, refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
 	}
-	if r.Method != http.MethodDelete && !mayPut(keys, terms.Signer, r.PathValue("name")) {
+	if r.Method != http.MethodDelete && !mayPutOnShelf(keys, terms.SignerFingerprint, r.PathValue("name")) {
 		return "", false, refusal{http.StatusForbidden, "a limited key can store only batch records and the releases that its --allow-release permits"}
 	}
 
-	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.Signer)
-	return terms.Signer, full, nil
+	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.SignerFingerprint)
+	return terms.SignerFingerprint, full, nil
 }
 
-// shelfDestination returns the destination of a request for depot.PathShelfUploads.
-func (s *Server) shelfDestination(r *http.Request) (uploadDestination, error) {
+// authorizeShelfUpload returns the destination of a request for depot.PathShelfUploads.
+func (s *Server) authorizeShelfUpload(r *http.Request) (uploadDestination, error) {
 	path, err := shelfPath(r)
 	if err != nil {
 		return uploadDestination{}, err
@@ -131,7 +131,7 @@ func (s *Server) shelfDestination(r *http.Request) (uploadDestination, error) {
 	}
 
 	return uploadDestination{
-		slot: fmt.Sprintf("shelf-%x", sha256.Sum256([]byte(path+" "+l.Signer))), // no key continues the upload of another
+		uploadKey: fmt.Sprintf("shelf-%x", sha256.Sum256([]byte(path+" "+l.Signer))), // no key continues the upload of another
 		openExisting: func() (io.Closer, error) {
 			file, _, err := s.shelves.open(path, s.now())
 			return file, err
@@ -141,9 +141,9 @@ func (s *Server) shelfDestination(r *http.Request) (uploadDestination, error) {
 				return err
 			}
 			l.Size = size
-			l.At = s.now().UTC()
-			limits := s.store.shelfQuotas(r.PathValue("name"), size)
-			return s.putWithinShare(l.Signer, size, limits.limitedKey, func(bool) error { return s.shelves.putWithinQuota(limits.depot, l, body) })
+			l.StoredAt = s.now().UTC()
+			limits := s.slotStore.shelfQuotas(r.PathValue("name"), size)
+			return s.putWithinKeyQuota(l.Signer, size, limits.limitedKey, func(bool) error { return s.shelves.putWithinQuota(limits.wholeDepot, l, body) })
 		},
 	}, nil
 }

@@ -39,10 +39,10 @@ func TestShelfOutlivesReservationAndRestartAndCounts(t *testing.T) {
 	f.stop()
 	f.ahead.Store(int64(100 * 24 * time.Hour))
 	f.start()
-	must(t, f.server.shelves.sweep(f.config.Now()))
+	must(t, f.server.shelves.removeExpired(f.config.Now()))
 
 	items, err := f.Shelf("team").List(t.Context(), "")
-	if used := f.server.store.usedBytes.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
+	if used := f.server.slotStore.usedBytes.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
 		t.Errorf("want only the kept object, got %v in %d bytes, %v", items, used, err)
 	}
 }
@@ -52,7 +52,7 @@ func TestShelfListsAllPages(t *testing.T) {
 	shelves := f.server.shelves
 	shelves.mu.Lock()
 	for i := range 2*shelfPageSize + 1 {
-		shelves.objects = append(shelves.objects, objectMeta{Path: fmt.Sprintf("%s/n/%05d", depot.ShelfID("team"), i)})
+		shelves.sortedObjects = append(shelves.sortedObjects, objectMeta{Path: fmt.Sprintf("%s/n/%05d", depot.ShelfID("team"), i)})
 	}
 	shelves.mu.Unlock()
 	if items, err := f.Shelf("team").List(t.Context(), "n/"); len(items) != 2*shelfPageSize+1 {

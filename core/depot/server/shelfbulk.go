@@ -12,12 +12,12 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// requestedObjects returns the objects that the body of a request for depot.PathShelfObjects names, each once. It keeps only
+// objectsNamedInBody returns the objects that the body of a request for depot.PathShelfObjects names, each once. It keeps only
 // names that exist, so an unauthenticated request needs no memory.
-func (s *Server) requestedObjects(r *http.Request) (named []objectMeta, _ error) {
+func (s *Server) objectsNamedInBody(r *http.Request) (named []objectMeta, _ error) {
 	seen := map[string]bool{}
 	lines := bufio.NewScanner(r.Body)
-	lines.Buffer(nil, 2*depot.MaxShelfName)
+	lines.Buffer(nil, 2*depot.MaxShelfNameBytes)
 
 	for count := 0; lines.Scan(); count++ {
 		name := lines.Text()
@@ -33,7 +33,7 @@ func (s *Server) requestedObjects(r *http.Request) (named []objectMeta, _ error)
 			continue
 		}
 
-		for _, l := range s.metaAtPath(path) {
+		for _, l := range s.objectsAtPath(path) {
 			if !seen[l.Path] && (l.Path == path || depot.ShelfDir(l.Path) == path) {
 				seen[l.Path] = true
 				named = append(named, l)
@@ -49,8 +49,8 @@ func (s *Server) requestedObjects(r *http.Request) (named []objectMeta, _ error)
 	return named, nil
 }
 
-// metaAtPath returns the metadata of the object at a path, or of all objects below a path that ends with a slash.
-func (s *Server) metaAtPath(path string) []objectMeta {
+// objectsAtPath returns the metadata of the object at a path, or of all objects below a path that ends with a slash.
+func (s *Server) objectsAtPath(path string) []objectMeta {
 	if strings.HasSuffix(path, "/") {
 		return s.shelves.listAll(path, s.now())
 	}
@@ -61,16 +61,16 @@ func (s *Server) metaAtPath(path string) []objectMeta {
 }
 
 func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error {
-	if err := s.checkMayRead(r); err != nil {
+	if err := s.authorizeShelfRead(r); err != nil {
 		return err
 	}
 
-	labels, err := s.requestedObjects(r)
+	labels, err := s.objectsNamedInBody(r)
 	if len(labels) == 0 {
 		return err
 	}
 
-	s.unauthenticated.markAuthenticated(r)
+	s.unauthenticatedConns.markAuthenticated(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	progress := newIdleDeadline(w)
 
@@ -80,7 +80,7 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 	for _, l := range labels {
 		if s.sendObject(out, progress, l) != nil {
 			out.Flush()
-			progress.control.Flush()
+			progress.controller.Flush()
 			panic(http.ErrAbortHandler) // the client notices the cut, and learns the cause when it asks for this object alone
 		}
 	}
@@ -100,7 +100,7 @@ func (s *Server) sendObject(out io.Writer, progress *idleDeadline, l objectMeta)
 	defer file.Close()
 
 	_, name, _ := strings.Cut(l.Path, "/")
-	if err := json.NewEncoder(out).Encode(depot.ShelfItem{Name: name, Size: content.Size(), At: l.At}); err != nil {
+	if err := json.NewEncoder(out).Encode(depot.ShelfItem{Name: name, Size: content.Size(), StoredAt: l.StoredAt}); err != nil {
 		return err
 	}
 
@@ -118,7 +118,7 @@ func (s *Server) deleteManyFromShelf(_ http.ResponseWriter, r *http.Request) err
 		return err
 	}
 
-	labels, err := s.requestedObjects(r)
+	labels, err := s.objectsNamedInBody(r)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 func FuzzNamedObjects(f *testing.F) { // R52
 	for _, body := range []string{
 		"", "\n", "a", "a\r\na\n", "dir/\ndir/one\ndir/", "dir/one\ndir/", "dir", "dir//", "dir/deep/", "/", "missing", "../other/a", "a\x00",
-		strings.Repeat("a", 2*depot.MaxShelfName+1), strings.Repeat("a\n", depot.MaxBulkNames+1),
+		strings.Repeat("a", 2*depot.MaxShelfNameBytes+1), strings.Repeat("a\n", depot.MaxBulkNames+1),
 	} {
 		f.Add(body, false)
 		f.Add(body, true)
@@ -22,7 +22,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 
 	server := &Server{shelves: new(shelves), now: time.Now}
 	for _, path := range []string{"other/a", "team/a", "team/ab", "team/dir/deep/one", "team/dir/one", "team/dir/two", "team2/a"} {
-		server.shelves.objects = append(server.shelves.objects, objectMeta{Path: path})
+		server.shelves.sortedObjects = append(server.shelves.sortedObjects, objectMeta{Path: path})
 	}
 
 	f.Fuzz(func(t *testing.T, body string, deletes bool) {
@@ -32,7 +32,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		}
 
 		r.SetPathValue("id", "team")
-		named, err := server.requestedObjects(r)
+		named, err := server.objectsNamedInBody(r)
 		if err != nil && body == "a" {
 			t.Fatalf("a plain name is refused: %v", err)
 		}
@@ -43,7 +43,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		}
 
 		lines := strings.Fields(body)
-		for _, l := range server.shelves.objects {
+		for _, l := range server.shelves.sortedObjects {
 			name, onShelf := strings.CutPrefix(l.Path, "team/")
 			byDirectory := !deletes && slices.Contains(lines, depot.ShelfDir(name))
 			if err == nil && onShelf && (slices.Contains(lines, name) || byDirectory) {

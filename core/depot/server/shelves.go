@@ -28,32 +28,32 @@ const shelvesDir = "shelves"
 // and which has a line with its objectMeta before the content. An object therefore appears and goes as a whole. It is safe for
 // concurrent use.
 type shelves struct {
-	dir   string
-	store *store // counts the space
+	dir       string
+	slotStore *slotStore // counts the space
 
-	mu      sync.RWMutex
-	objects []objectMeta // of all files, sorted by path
+	mu            sync.RWMutex
+	sortedObjects []objectMeta // of all files, sorted by path
 }
 
 // objectMeta describes an object on a shelf.
 type objectMeta struct {
-	Path   string    `json:"path"` // the shelf's ID, a slash and the name
-	Size   int64     `json:"size"`
-	At     time.Time `json:"at"`
-	Until  time.Time `json:"until,omitzero"`
-	Signer string    `json:"signer"` // the fingerprint of the key that has put it
+	Path     string    `json:"path"` // the shelf's ID, a slash and the name
+	Size     int64     `json:"size"`
+	StoredAt time.Time `json:"at"`
+	Until    time.Time `json:"until,omitzero"`
+	Signer   string    `json:"signer"` // the fingerprint of the key that has put it
 }
 
 func (l objectMeta) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
 
-// name returns the last element of the path.
-func (l objectMeta) name() string { return filepath.Base(l.Path) }
+// baseName returns the last element of the path.
+func (l objectMeta) baseName() string { return filepath.Base(l.Path) }
 
 var errNotOwnObject = errors.New("a key without full access can delete only objects that it uploaded")
 
 // openShelves reads the metadata of all objects. It leaves out a damaged file, so that the rest of the depot stays in service.
-func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
-	s := &shelves{dir: filepath.Join(dir, shelvesDir), store: store}
+func openShelves(dir string, store *slotStore, log *slog.Logger) (*shelves, error) {
+	s := &shelves{dir: filepath.Join(dir, shelvesDir), slotStore: store}
 	if err := errors.Join(os.MkdirAll(s.dir, 0o700), durable.SyncDir(dir)); err != nil {
 		return nil, err
 	}
@@ -66,11 +66,11 @@ func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
 			log.Warn("ignoring a damaged file", "file", file, "error", err)
 			continue
 		}
-		s.objects = append(s.objects, l)
+		s.sortedObjects = append(s.sortedObjects, l)
 		store.usedBytes.Add(depot.QuotaCost(l.Size))
 	}
 
-	slices.SortFunc(s.objects, func(a, b objectMeta) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(s.sortedObjects, func(a, b objectMeta) int { return strings.Compare(a.Path, b.Path) })
 	return s, err
 }
 
@@ -93,7 +93,7 @@ func (s *shelves) filePath(path string) string {
 
 // indexOf returns where a path is or belongs in s.objects. The caller holds the mutex.
 func (s *shelves) indexOf(path string) (i int, found bool) {
-	return slices.BinarySearchFunc(s.objects, path, func(l objectMeta, path string) int { return strings.Compare(l.Path, path) })
+	return slices.BinarySearchFunc(s.sortedObjects, path, func(l objectMeta, path string) int { return strings.Compare(l.Path, path) })
 }
 
 // list returns up to "limit" objects whose paths have the prefix and follow "after".
@@ -102,7 +102,7 @@ func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels [
 	defer s.mu.RUnlock()
 
 	first, _ := s.indexOf(max(prefix, after))
-	for _, l := range s.objects[first:] {
+	for _, l := range s.sortedObjects[first:] {
 		switch {
 		case !strings.HasPrefix(l.Path, prefix):
 			return labels, false
@@ -148,7 +148,7 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 	defer s.mu.RUnlock()
 
 	i, found := s.indexOf(path)
-	if !found || s.objects[i].expired(now) {
+	if !found || s.sortedObjects[i].expired(now) {
 		return nil, nil, fs.ErrNotExist
 	}
 
@@ -163,7 +163,7 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 		return nil, nil, err
 	}
 
-	size := s.objects[i].Size
+	size := s.sortedObjects[i].Size
 	return file, io.NewSectionReader(file, info.Size()-size, size), nil
 }
 
@@ -178,7 +178,7 @@ func (s *shelves) putWithinQuota(limit quota, l objectMeta, body io.Reader) erro
 	cost := depot.QuotaCost(l.Size)
 	content := io.MultiReader(bytes.NewReader(line), body)
 
-	return s.store.receiveToTemp(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
+	return s.slotStore.receiveAndCommit(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
 		if err := s.commit(l, upload); err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func (s *shelves) commit(l objectMeta, upload string) error {
 	defer s.mu.Unlock()
 
 	i, found := s.indexOf(l.Path)
-	if found && !s.objects[i].expired(l.At) {
+	if found && !s.sortedObjects[i].expired(l.StoredAt) {
 		return nil
 	}
 
@@ -205,8 +205,8 @@ func (s *shelves) commit(l objectMeta, upload string) error {
 		return err
 	}
 
-	s.objects = slices.Insert(s.objects, i, l)
-	s.store.usedBytes.Add(depot.QuotaCost(l.Size))
+	s.sortedObjects = slices.Insert(s.sortedObjects, i, l)
+	s.slotStore.usedBytes.Add(depot.QuotaCost(l.Size))
 	return nil
 }
 
@@ -237,7 +237,7 @@ func (s *shelves) unlink(path string, allowed func(objectMeta) bool) error {
 	if !found {
 		return nil
 	}
-	if !allowed(s.objects[i]) {
+	if !allowed(s.sortedObjects[i]) {
 		return errNotOwnObject
 	}
 	return s.removeAt(i)
@@ -245,20 +245,20 @@ func (s *shelves) unlink(path string, allowed func(objectMeta) bool) error {
 
 // removeAt removes the object at an index. The caller holds the mutex.
 func (s *shelves) removeAt(i int) error {
-	if err := os.Remove(s.filePath(s.objects[i].Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(s.filePath(s.sortedObjects[i].Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	s.store.usedBytes.Add(-depot.QuotaCost(s.objects[i].Size))
-	s.objects = slices.Delete(s.objects, i, i+1)
+	s.slotStore.usedBytes.Add(-depot.QuotaCost(s.sortedObjects[i].Size))
+	s.sortedObjects = slices.Delete(s.sortedObjects, i, i+1)
 	return nil
 }
 
-// sweep removes the objects that have expired. It continues after a failure, and returns the last error.
-func (s *shelves) sweep(now time.Time) (last error) {
+// removeExpired removes the objects that have expired. It continues after a failure, and returns the last error.
+func (s *shelves) removeExpired(now time.Time) (last error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.objects) - 1; i >= 0; i-- {
-		if !s.objects[i].expired(now) {
+	for i := len(s.sortedObjects) - 1; i >= 0; i-- {
+		if !s.sortedObjects[i].expired(now) {
 			continue
 		}
 		if err := s.removeAt(i); err != nil {

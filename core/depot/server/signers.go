@@ -28,9 +28,9 @@ const (
 	maxSignedRequestBytes = 8 << 20
 )
 
-// teamLists returns the lists that teams have sent.
-func (s *Server) teamLists() ([]signerfile.TeamList, error) {
-	entries, err := os.ReadDir(s.teamsPath)
+// readMemberLists returns the lists that teams have sent.
+func (s *Server) readMemberLists() ([]signerfile.TeamList, error) {
+	entries, err := os.ReadDir(s.teamListsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 			continue // it is being written
 		}
 
-		file := filepath.Join(s.teamsPath, e.Name())
+		file := filepath.Join(s.teamListsDir, e.Name())
 		text, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 		if err != nil {
 			return nil, err
@@ -57,7 +57,7 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 	return lists, nil
 }
 
-func (s *Server) readSigners() ([]byte, error) {
+func (s *Server) readSignersFile() ([]byte, error) {
 	text, err := artifact.ReadFile(s.signersPath, signerfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
@@ -68,7 +68,7 @@ func (s *Server) readSigners() ([]byte, error) {
 // signersFileKeys returns the keys that the file of signers has or has invited, without those that one of these teams has removed.
 // An invited key does not count while a team confines it, because the file has no line on which to limit it.
 func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
-	text, err := s.readSigners()
+	text, err := s.readSignersFile()
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, er
 	}
 
 	for _, list := range lists {
-		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return hasRight(list.Keys, key.Fingerprint, wire.Signer.HasAllowlist) })
+		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return keySatisfies(list.Keys, key.Fingerprint, wire.Signer.HasAllowlist) })
 	}
 
 	keys = append(keys, invited...)
@@ -98,7 +98,7 @@ func (s *Server) signersFileKeys(lists []signerfile.TeamList) ([]wire.Signer, er
 
 // authorizedKeys returns the keys that may reserve space.
 func (s *Server) authorizedKeys() ([]wire.Signer, error) {
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed de
 		return "", err
 	}
 
-	signer, err := artifact.Signers(public).VerifyInNamespace(namespace, signed.Text, []byte(signed.Signature))
+	signer, err := artifact.Signers(public).VerifyInNamespace(namespace, signed.SignedText, []byte(signed.Signature))
 	if err := s.checkRestoreAccess(signer); err != nil {
 		return "", err
 	}
@@ -162,7 +162,7 @@ func (s *Server) verifySignature(keys []wire.Signer, namespace string, signed de
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
 // verifyTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
-func (s *Server) verifyTeamRequest(signed depot.SignedRequest) (request depot.TeamRequest, signer string, err error) {
+func (s *Server) verifyTeamRequest(signed depot.SignedRequest) (request depot.MemberListRequest, signer string, err error) {
 	keys, err := s.authorizedKeys()
 	if err != nil {
 		return request, "", err
@@ -170,20 +170,20 @@ func (s *Server) verifyTeamRequest(signed depot.SignedRequest) (request depot.Te
 	if signer, err = s.verifySignature(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
 		return request, "", err
 	}
-	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
+	if json.Unmarshal(signed.SignedText, &request) != nil || request.DepotPin != s.Pin() {
 		return request, "", errSignature
 	}
 	return request, signer, nil
 }
 
-// sendChain answers with a team's signed lists. They name people and commands, so only a key that may replace them gets them.
-func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
-	_, signer, err := s.readTeamRequest(r)
+// serveListChain answers with a team's signed lists. They name people and commands, so only a key that may replace them gets them.
+func (s *Server) serveListChain(w http.ResponseWriter, r *http.Request) error {
+	_, signer, err := s.readVerifiedTeamRequest(r)
 	if err != nil {
 		return err
 	}
 
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	if err != nil {
 		return err
 	}
@@ -201,9 +201,9 @@ func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// putTeam stores a team's list, as a machine does: only for a key with all rights, and never an older one.
-func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
-	request, signer, err := s.readTeamRequest(r)
+// putMemberList stores a team's list, as a machine does: only for a key with all rights, and never an older one.
+func (s *Server) putMemberList(_ http.ResponseWriter, r *http.Request) error {
+	request, signer, err := s.readVerifiedTeamRequest(r)
 	if err != nil {
 		return err
 	}
@@ -211,12 +211,12 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	s.signersMu.Lock()
 	defer s.signersMu.Unlock()
 
-	list, err := signerfile.ParseTeam([]byte(request.List))
+	list, err := signerfile.ParseTeam([]byte(request.ListText))
 	if err != nil || strings.HasPrefix(list.Team, ".") {
 		return refusal{http.StatusBadRequest, "the member list is not valid"}
 	}
 
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	if err != nil {
 		return err
 	}
@@ -225,49 +225,49 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	got, err := s.validateList(signer, list, lists)
+	got, err := s.evaluateSentList(signer, list, lists)
 	if err != nil {
 		return err
 	}
 	if got.IsStep {
-		return s.storeStaged(list.Team, got.Staged)
+		return s.storeStagedLists(list.Team, got.Staged)
 	}
 
-	return s.storeList(got.List, signer)
+	return s.storeMemberList(got.List, signer)
 }
 
-// storeList puts a list into force. The caller holds signersMu.
-func (s *Server) storeList(list signerfile.TeamList, signer string) error {
+// storeMemberList puts a list into force. The caller holds signersMu.
+func (s *Server) storeMemberList(list signerfile.TeamList, signer string) error {
 	text := list.Format()
-	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
+	if len(text) > signerfile.MaxTeamText { // readMemberLists could not read it
 		return refusal{http.StatusRequestEntityTooLarge, "the team's member list is too large"}
 	}
 
-	if err := os.MkdirAll(s.teamsPath, 0o700); err != nil {
+	if err := os.MkdirAll(s.teamListsDir, 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(s.teamsPath, list.Team), text, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(s.teamListsDir, list.Team), text, 0o600); err != nil {
 		return err
 	}
 
-	os.Remove(filepath.Join(s.stagedPath, list.Team)) // a file that stays grants nothing
+	os.Remove(filepath.Join(s.stagedListsDir, list.Team)) // a file that stays grants nothing
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
-	return errors.Join(durable.SyncDir(filepath.Dir(s.teamsPath)), s.revokeInvitedKeys(list.RemovedKeys))
+	return errors.Join(durable.SyncDir(filepath.Dir(s.teamListsDir)), s.revokeInvitedKeys(list.RemovedKeys))
 }
 
-// storeStaged does nothing if "staged" is nil.
-func (s *Server) storeStaged(team string, staged *teamlist.StagedLists) error {
+// storeStagedLists does nothing if "staged" is nil.
+func (s *Server) storeStagedLists(team string, staged *teamlist.StagedLists) error {
 	if staged == nil {
 		return nil
 	}
-	if err := os.MkdirAll(s.stagedPath, 0o700); err != nil {
+	if err := os.MkdirAll(s.stagedListsDir, 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(s.stagedPath, team), staged.Format(), 0o600)
+	return durable.WriteFile(filepath.Join(s.stagedListsDir, team), staged.Format(), 0o600)
 }
 
-// validateList judges a list. Only a key in the file of signers can take a team over.
-func (s *Server) validateList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
+// evaluateSentList judges a list. Only a key in the file of signers can take a team over.
+func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
 	var stored signerfile.TeamList
 	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
 		stored = lists[i]
@@ -282,8 +282,8 @@ func (s *Server) validateList(signer string, sent signerfile.TeamList, lists []s
 
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
-	inForce, _ := teamlist.Load(stored.Chain)                                                  // a damaged chain counts as none, as on a machine
-	staged, _ := artifact.ReadFile(filepath.Join(s.stagedPath, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
+	inForce, _ := teamlist.Load(stored.Chain)                                                      // a damaged chain counts as none, as on a machine
+	staged, _ := artifact.ReadFile(filepath.Join(s.stagedListsDir, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
 	got, err = teamlist.Receive(inForce, teamlist.LoadStaged(staged), stored.Record(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):
@@ -298,7 +298,7 @@ func (s *Server) validateList(signer string, sent signerfile.TeamList, lists []s
 
 // getTeamState answers with the depot.TeamState of a team.
 func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	if err != nil {
 		return err
 	}
@@ -308,17 +308,17 @@ func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	state := depot.TeamState{TakesSteps: true, KeepsDirectories: true}
+	state := depot.TeamState{AcceptsListSteps: true, KeepsDirectories: true}
 	for _, list := range lists {
 		if list.Team != r.PathValue("id") {
 			continue
 		}
 		if update, err := teamlist.ParseUpdate(list.Chain); err == nil {
-			state.List = string(update.Head)
+			state.ListDigest = string(update.Head)
 		}
 		for _, key := range own {
 			if slices.Contains(list.RemovedKeys, key.Fingerprint) {
-				state.InSigners = append(state.InSigners, key.Fingerprint)
+				state.FormerKeysInSigners = append(state.FormerKeysInSigners, key.Fingerprint)
 			}
 		}
 	}
@@ -326,9 +326,9 @@ func (s *Server) getTeamState(w http.ResponseWriter, r *http.Request) error {
 	return json.NewEncoder(w).Encode(state)
 }
 
-// getFormerKeys answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that
+// serveRemovedKeys answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that
 // another team still has, because the depot accepts that key.
-func (s *Server) getFormerKeys(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveRemovedKeys(w http.ResponseWriter, r *http.Request) error {
 	keys, err := s.authorizedKeys()
 	if err != nil {
 		return err
@@ -339,7 +339,7 @@ func (s *Server) getFormerKeys(w http.ResponseWriter, r *http.Request) error {
 		return found
 	}
 
-	lists, err := s.teamLists()
+	lists, err := s.readMemberLists()
 	for _, list := range lists {
 		if list.Team == r.PathValue("id") {
 			io.WriteString(w, strings.Join(slices.DeleteFunc(list.RemovedKeys, accepted), "\n"))

@@ -24,7 +24,7 @@ func TestDepotFollowsTeamList(t *testing.T) { // R46
 		return f.SendMemberList(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
 	reserve := func(by ssh.Signer) error {
-		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, depot.MaxObjectBytes))
 		return err
 	}
 	refused := func(what string, err error, wantText string) {
@@ -63,10 +63,10 @@ func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
 	}
 
 	must(t, send(mo, "A", mo, ssh.FingerprintSHA256(ira.PublicKey())))
-	if _, err := f.Reserve(t.Context(), need(ira, wire.NamespaceRoom, time.Hour, depot.MaxObject)); err != nil {
+	if _, err := f.Reserve(t.Context(), need(ira, wire.NamespaceRoom, time.Hour, depot.MaxObjectBytes)); err != nil {
 		t.Errorf("A's list has locked out a member of B: %v", err)
 	}
-	if former, err := f.FormerKeys(t.Context(), "A"); err != nil || len(former) > 0 {
+	if former, err := f.FormerKeyFingerprints(t.Context(), "A"); err != nil || len(former) > 0 {
 		t.Errorf("the depot confirms the removal of a key that it accepts: %v, %v", former, err)
 	}
 }

@@ -8,10 +8,10 @@ import (
 )
 
 func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
-	usage := s.store.usage()
-	teams, err := s.chainedTeams()
+	usage := s.slotStore.usage()
+	teams, err := s.verifiedTeams()
 	if team := teams[r.URL.Query().Get("team")]; team != nil {
-		usage.Shares, err = s.sharesOf(team)
+		usage.KeyShares, err = s.limitedKeyShares(team)
 	}
 	if err != nil {
 		return err
@@ -20,13 +20,13 @@ func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
 	return json.NewEncoder(w).Encode(usage)
 }
 
-func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
+func (s *Server) limitedKeyShares(team *verifiedTeam) (shares []depot.KeyShare, _ error) {
 	keys, err := s.authorizedKeys()
 	for _, key := range team.Keys {
 		if !key.HasAllowlist() || key.IsViewOnly() || !isLimited(keys, key.Fingerprint) {
 			continue
 		}
-		shares = append(shares, s.store.shareOf(key.Fingerprint, s.usedBy(key.Fingerprint)))
+		shares = append(shares, s.slotStore.limitedKeyShare(key.Fingerprint, s.bytesUsedBy(key.Fingerprint)))
 	}
 
 	return shares, err
@@ -42,5 +42,5 @@ func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// A slot ends with the reservation that created it. The delete token of a reservation that ends earlier removes nothing.
-	return s.store.removeExpired(slot, terms.ExpiresAt, by)
+	return s.slotStore.removeSlotIfExpired(slot, terms.ExpiresAt, by)
 }

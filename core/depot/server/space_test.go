@@ -27,7 +27,7 @@ func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 		must(t, f.DeleteSlot(t.Context(), deletion))
 	}
 
-	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
+	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrObjectNotFound) {
 		t.Errorf("want no object, got %v", err)
 	}
 	if u, err := f.Usage(t.Context(), ""); err != nil || u.UsedBytes != depot.QuotaCost(4) || u.LimitBytes != f.config.LimitBytes {
@@ -40,7 +40,7 @@ func TestFilesLeaveRoomForOutput(t *testing.T) {
 	reservation := f.reservation(1 << 30)
 	megabyte := strings.Repeat("x", 1<<20)
 	for i := range 10 {
-		must(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamFiles, Number: i}, megabyte))
+		must(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: depot.StreamFiles, SequenceNumber: i}, megabyte))
 	}
 	for _, stream := range []string{depot.StreamFiles, depot.StreamFetched} {
 		wantStatus(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
@@ -52,10 +52,10 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	f := newFixture(t)
 	reservation := f.reservation(1 << 20)
 	first := newObject()
-	second := depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, Number: 1}
+	second := depot.Object{Slot: first.Slot, Stream: depot.StreamOutput, SequenceNumber: 1}
 	grant, err := reservation.Grant(first.Slot)
 	must(t, err)
-	writer := depot.NewWriter(&grant, depot.Route{})
+	writer := depot.NewSlotWriter(&grant, depot.Route{})
 	defer writer.Close()
 	want := func(o depot.Object, content string) {
 		t.Helper()
@@ -71,10 +71,10 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	must(t, writer.ReplaceOutput(t.Context(), first.Slot, []byte("one two")))
 	want(first, "one two")
 	want(second, "two")
-	if used := f.server.store.usedBytes.Load(); used != depot.QuotaCost(0) {
+	if used := f.server.slotStore.usedBytes.Load(); used != depot.QuotaCost(0) {
 		t.Errorf("the output counts as %d bytes", used)
 	}
-	f.server.store.retired.sweep(time.Now().Add(2 * retiredPartRetention))
+	f.server.slotStore.retiredParts.sweep(time.Now().Add(2 * retiredPartRetention))
 	want(second, "")
 
 	must(t, f.put(reservation, second, "two"))

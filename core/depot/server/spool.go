@@ -7,12 +7,12 @@ import (
 	"sync"
 )
 
-// spool presents a resumable upload to the store as one object. The store makes its own copy but counts the bytes only
+// spoolReader presents a resumable upload to the store as one object. The store makes its own copy but counts the bytes only
 // once, so at most one upload may be on the disk twice. A spool therefore receives the whole object first, waits for its
 // turn, and empties its file as soon as the store has read it. The caller must call releaseCopyMu.
-type spool struct {
+type spoolReader struct {
 	file        *os.File
-	size        int64        // of the whole object
+	objectSize  int64        // of the whole object
 	receiveRest func() error // appends the rest to the file; it is not called if the store refuses the object
 	copyMu      *sync.Mutex
 
@@ -21,8 +21,8 @@ type spool struct {
 	isUnresumable bool // the upload cannot resume from the file
 }
 
-func (s *spool) Read(p []byte) (int, error) {
-	if s.readOffset == s.size {
+func (s *spoolReader) Read(p []byte) (int, error) {
+	if s.readOffset == s.objectSize {
 		return 0, io.EOF
 	}
 
@@ -36,9 +36,9 @@ func (s *spool) Read(p []byte) (int, error) {
 		s.holdsCopyMu = true
 	}
 
-	n, err := s.file.ReadAt(p[:min(int64(len(p)), s.size-s.readOffset)], s.readOffset)
+	n, err := s.file.ReadAt(p[:min(int64(len(p)), s.objectSize-s.readOffset)], s.readOffset)
 	s.readOffset += int64(n)
-	if s.readOffset == s.size {
+	if s.readOffset == s.objectSize {
 		err = s.file.Truncate(0)
 		s.releaseCopyMu()
 	}
@@ -46,7 +46,7 @@ func (s *spool) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (s *spool) releaseCopyMu() {
+func (s *spoolReader) releaseCopyMu() {
 	if s.holdsCopyMu {
 		s.holdsCopyMu = false
 		s.copyMu.Unlock()

@@ -24,7 +24,7 @@ func TestUploadIsOnDiskOnce(t *testing.T) { // R53
 			must(t, err)
 			defer file.Close()
 
-			s := &spool{file: file, size: 4, copyMu: new(sync.Mutex)}
+			s := &spoolReader{file: file, objectSize: 4, copyMu: new(sync.Mutex)}
 			wantFreeTurn := func() {
 				if !s.copyMu.TryLock() {
 					t.Fatal("the upload blocks the others")

@@ -25,18 +25,18 @@ var errCutOff = refusal{http.StatusRequestTimeout, "the upload was interrupted"}
 
 // idleDeadline moves the deadlines of a request ahead for as long as it makes progress.
 type idleDeadline struct {
-	control     *http.ResponseController
+	controller  *http.ResponseController
 	interrupted atomic.Bool
 }
 
 func newIdleDeadline(w http.ResponseWriter) *idleDeadline {
-	return &idleDeadline{control: http.NewResponseController(w)}
+	return &idleDeadline{controller: http.NewResponseController(w)}
 }
 
 func (t *idleDeadline) extend() {
 	deadline := time.Now().Add(idleTimeout)
-	t.control.SetReadDeadline(deadline)
-	t.control.SetWriteDeadline(deadline)
+	t.controller.SetReadDeadline(deadline)
+	t.controller.SetWriteDeadline(deadline)
 	if t.interrupted.Load() {
 		t.interrupt()
 	}
@@ -45,7 +45,7 @@ func (t *idleDeadline) extend() {
 // interrupt makes the current and all later reads from the connection fail. It is safe for concurrent use.
 func (t *idleDeadline) interrupt() {
 	t.interrupted.Store(true)
-	t.control.SetReadDeadline(time.Now())
+	t.controller.SetReadDeadline(time.Now())
 }
 
 // downloadReader is an object that is being sent.
@@ -76,35 +76,35 @@ func (i uploadReader) Read(p []byte) (int, error) {
 
 // uploadDestination is where an upload that can be continued goes.
 type uploadDestination struct {
-	slot, object string // identify the upload; a slot has one at a time
-	openExisting func() (io.Closer, error)
-	store        func(body io.Reader, size int64) error // returns the answer for the writer
+	uploadKey, object string // identify the upload; a slot has one at a time
+	openExisting      func() (io.Closer, error)
+	store             func(body io.Reader, size int64) error // returns the answer for the writer
 }
 
 // A destinationFunc authorizes a request for an upload, and returns its destination.
 type destinationFunc func(*http.Request) (uploadDestination, error)
 
-// uploadSlot returns where an object's unfinished upload is kept. See depot.HeaderSideBySide.
-func uploadSlot(slot, object string) string {
+// uploadKeyFor returns where an object's unfinished upload is kept. See depot.HeaderParallelUploads.
+func uploadKeyFor(slot, object string) string {
 	if strings.HasPrefix(object, depot.StreamFiles+".") {
 		return slot + "." + object
 	}
 	return slot
 }
 
-// slotDestination returns the destination of a request for depot.PathUploads.
-func (s *Server) slotDestination(r *http.Request) (uploadDestination, error) {
+// authorizeSlotUpload returns the destination of a request for depot.PathUploads.
+func (s *Server) authorizeSlotUpload(r *http.Request) (uploadDestination, error) {
 	name := objectNamePattern.FindStringSubmatch(r.PathValue("name"))
 	if name == nil {
 		return uploadDestination{}, errNotValid
 	}
 
 	slot, object := name[1], name[2]
-	terms, err := s.authorize(r, slot)
+	terms, err := s.authorizeToken(r, slot)
 	return uploadDestination{
-		slot:         uploadSlot(slot, object),
+		uploadKey:    uploadKeyFor(slot, object),
 		object:       object,
-		openExisting: func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
+		openExisting: func() (io.Closer, error) { return s.slotStore.open(slot, object, s.now()) },
 		store: func(body io.Reader, size int64) error {
 			return s.putInSlot(slot, object, terms, body, size)
 		},
@@ -113,7 +113,7 @@ func (s *Server) slotDestination(r *http.Request) (uploadDestination, error) {
 
 // acquireUpload authorizes a request, and holds its upload.
 func (s *Server) acquireUpload(r *http.Request, locate destinationFunc, interrupt func()) (*partialUpload, uploadDestination, error) {
-	mac := r.Header.Get(depot.HeaderUpload)
+	mac := r.Header.Get(depot.HeaderUploadMAC)
 	if len(mac) != 64 {
 		return nil, uploadDestination{}, errNotValid
 	}
@@ -123,7 +123,7 @@ func (s *Server) acquireUpload(r *http.Request, locate destinationFunc, interrup
 		return nil, to, err
 	}
 
-	u, err := s.uploads.acquire(r.Context(), to.slot, to.object, mac, interrupt)
+	u, err := s.partialUploads.takeOver(r.Context(), to.uploadKey, to.object, mac, interrupt)
 	if err != nil {
 		return nil, to, errCutOff
 	}
@@ -133,68 +133,68 @@ func (s *Server) acquireUpload(r *http.Request, locate destinationFunc, interrup
 
 // uploadHandler returns the handler that says where an upload continues (GET), and receives its rest (PUT).
 func (s *Server) uploadHandler(locate destinationFunc) http.Handler {
-	return s.handle(func(w http.ResponseWriter, r *http.Request) error {
+	return s.withErrorResponse(func(w http.ResponseWriter, r *http.Request) error {
 		if r.Method == http.MethodPut {
-			return s.putUpload(w, r, locate)
+			return s.resumeUpload(w, r, locate)
 		}
-		return s.getUpload(w, r, locate)
+		return s.serveUploadOffset(w, r, locate)
 	})
 }
 
-func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate destinationFunc) error {
+func (s *Server) serveUploadOffset(w http.ResponseWriter, r *http.Request, locate destinationFunc) error {
 	u, to, err := s.acquireUpload(r, locate, func() {})
 	if err != nil {
 		return err
 	}
 
-	answer := strconv.FormatInt(u.size, 10)
+	answer := strconv.FormatInt(u.receivedBytes, 10)
 	if file, err := to.openExisting(); err == nil {
 		file.Close()
 		answer = depot.TextStored
 	}
 
-	s.uploads.release(u, answer != depot.TextStored)
-	w.Header().Set(depot.HeaderSideBySide, "1")
+	s.partialUploads.release(u, answer != depot.TextStored)
+	w.Header().Set(depot.HeaderParallelUploads, "1")
 	io.WriteString(w, answer)
 	return nil
 }
 
-func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate destinationFunc) (err error) {
+func (s *Server) resumeUpload(w http.ResponseWriter, r *http.Request, locate destinationFunc) (err error) {
 	t := newIdleDeadline(w)
 	u, to, err := s.acquireUpload(r, locate, t.interrupt)
 	if err != nil {
 		return err
 	}
 
-	object := &spool{size: u.size + r.ContentLength, copyMu: &s.uploads.copyMu}
-	s.store.spooledBytes.Add(u.size)
+	object := &spoolReader{objectSize: u.receivedBytes + r.ContentLength, copyMu: &s.partialUploads.copyMu}
+	s.slotStore.spooledBytes.Add(u.receivedBytes)
 	defer func() {
 		object.releaseCopyMu()
-		s.store.spooledBytes.Add(-u.size)
-		s.uploads.release(u, err != nil && !object.isUnresumable)
+		s.slotStore.spooledBytes.Add(-u.receivedBytes)
+		s.partialUploads.release(u, err != nil && !object.isUnresumable)
 	}()
 
-	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
-		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload must resume at byte %d", u.size)}
+	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.receivedBytes, 10) { // the writer asks again
+		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload must resume at byte %d", u.receivedBytes)}
 	}
-	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject-u.size {
+	if r.ContentLength < 0 || r.ContentLength > depot.MaxObjectBytes-u.receivedBytes {
 		return errTooLarge
 	}
 
-	file, err := os.OpenFile(s.uploads.path(u), os.O_RDWR|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(s.partialUploads.path(u), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 
-	rest := &uploadAppender{uploads: s.uploads, upload: u, spooledBytes: &s.store.spooledBytes, file: file, response: w, progressSentAt: time.Now()}
+	rest := &uploadAppender{uploads: s.partialUploads, upload: u, spooledBytes: &s.slotStore.spooledBytes, file: file, response: w, progressSentAt: time.Now()}
 	object.file = file
 	object.receiveRest = func() error {
 		_, err := io.CopyN(rest, uploadReader{r.Body, t}, r.ContentLength)
 		return err
 	}
 
-	return to.store(object, object.size)
+	return to.store(object, object.objectSize)
 }
 
 // uploadAppender adds bytes to an upload, and shows the client that they arrive.
@@ -208,7 +208,7 @@ type uploadAppender struct {
 }
 
 func (a *uploadAppender) Write(p []byte) (int, error) {
-	n, err := a.file.WriteAt(p, a.upload.size)
+	n, err := a.file.WriteAt(p, a.upload.receivedBytes)
 	a.uploads.recordAppend(a.upload, n)
 	a.spooledBytes.Add(int64(n))
 	if time.Since(a.progressSentAt) >= progressInterval {

@@ -38,7 +38,7 @@ func (f *fixture) behindLink(faults badlink.Faults) *badlink.Link {
 }
 
 func (f *fixture) send(archive []byte) *wire.OrderFiles {
-	files, err := depot.SendFiles(f.t.Context(), f.reservation(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive), true)
+	files, err := depot.UploadOrderFiles(f.t.Context(), f.reservation(depot.MaxStoredArchiveBytes), depot.Route{}, bytes.NewReader(archive), true)
 	must(f.t, err)
 	return files
 }
@@ -123,7 +123,7 @@ func TestDownloadContinuesInAnotherProcess(t *testing.T) {
 
 func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 	f := newFixture(t)
-	reservation := f.reservation(depot.FilesLimit)
+	reservation := f.reservation(depot.MaxStoredArchiveBytes)
 	link := f.behindLink(badlink.Faults{OutageAfter: 3e6})
 	o := newObject()
 
@@ -153,11 +153,11 @@ func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 // awaitIdleUploads returns when the depot has read all that the lost connections have brought.
 func (f *fixture) awaitIdleUploads() {
 	var ends []chan struct{}
-	f.server.uploads.mu.Lock()
-	for _, u := range f.server.uploads.bySlot {
+	f.server.partialUploads.mu.Lock()
+	for _, u := range f.server.partialUploads.byKey {
 		ends = append(ends, u.released)
 	}
-	f.server.uploads.mu.Unlock()
+	f.server.partialUploads.mu.Unlock()
 	for _, end := range ends {
 		<-end
 	}
@@ -166,7 +166,7 @@ func (f *fixture) awaitIdleUploads() {
 func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 	f := newFixture(t)
 	o := newObject()
-	grant, err := f.reservation(depot.FilesLimit).Grant(o.Slot)
+	grant, err := f.reservation(depot.MaxStoredArchiveBytes).Grant(o.Slot)
 	must(t, err)
 	data := randomBytes(1e5)
 
@@ -177,7 +177,7 @@ func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 	must(t, err)
 	request.ContentLength = int64(len(data))
 	request.Header = http.Header{"Authorization": {"Bearer " + grant.Token}, "Expect": {"100-continue"},
-		depot.HeaderUpload: {hex.EncodeToString(data[len(data)-32:])}, depot.HeaderOffset: {"0"}}
+		depot.HeaderUploadMAC: {hex.EncodeToString(data[len(data)-32:])}, depot.HeaderOffset: {"0"}}
 
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ExpectContinueTimeout: time.Hour}
 	defer transport.CloseIdleConnections()
@@ -191,7 +191,7 @@ func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 	}()
 	feed.Write(data[:5e4]) // returns only after the depot has begun to read
 
-	writer := depot.NewWriter(&grant, depot.Route{})
+	writer := depot.NewSlotWriter(&grant, depot.Route{})
 	defer writer.Close()
 	must(t, writer.Put(t.Context(), o, data))
 	feed.Close()
@@ -203,7 +203,7 @@ func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 
 func TestUploadOfOtherBytesBeginsAgain(t *testing.T) {
 	f := newFixture(t)
-	reservation := f.reservation(depot.FilesLimit)
+	reservation := f.reservation(depot.MaxStoredArchiveBytes)
 	link := f.behindLink(badlink.Faults{OutageAfter: 1e5})
 
 	o := newObject()
@@ -221,23 +221,23 @@ func TestUploadOfOtherBytesBeginsAgain(t *testing.T) {
 
 func TestUnfinishedUploadsAreLimited(t *testing.T) {
 	now := time.Now()
-	s := &partialUploads{dir: t.TempDir(), idleLimitBytes: 2e6, now: func() time.Time { return now }, bySlot: map[string]*partialUpload{}}
+	s := &partialUploads{dir: t.TempDir(), maxIdleBytes: 2e6, now: func() time.Time { return now }, byKey: map[string]*partialUpload{}}
 	for _, slot := range []string{"a", "b", "c"} {
-		u, err := s.acquire(t.Context(), slot, "o", "mac", func() {})
+		u, err := s.takeOver(t.Context(), slot, "o", "mac", func() {})
 		must(t, err)
 		now = now.Add(time.Second)
 		s.recordAppend(u, 1e6)
 		s.release(u, true)
 	}
 
-	if len(s.bySlot) != 2 || s.bySlot["a"] != nil {
-		t.Errorf("want the two latest uploads, got %v", s.bySlot)
+	if len(s.byKey) != 2 || s.byKey["a"] != nil {
+		t.Errorf("want the two latest uploads, got %v", s.byKey)
 	}
 
 	now = now.Add(uploadRetention + time.Second)
 	s.sweep()
-	if len(s.bySlot) != 0 {
-		t.Errorf("%v are left", s.bySlot)
+	if len(s.byKey) != 0 {
+		t.Errorf("%v are left", s.byKey)
 	}
 }
 
@@ -246,10 +246,10 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 		change func(files *wire.OrderFiles, second []byte) []byte // returns nil to withhold the second piece
 		err    error
 	}{
-		"withheld": {func(*wire.OrderFiles, []byte) []byte { return nil }, depot.ErrMissing},
+		"withheld": {func(*wire.OrderFiles, []byte) []byte { return nil }, depot.ErrObjectNotFound},
 		"forged by another machine of the batch": {func(files *wire.OrderFiles, _ []byte) []byte {
-			key, _ := depot.ParseKey(secret.FromString(files.Key))
-			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.StreamFiles, Number: 1}
+			key, _ := depot.ParseAgeKey(secret.FromString(files.Key))
+			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.StreamFiles, SequenceNumber: 1}
 			data, _ := o.Seal([]string{key.PublicKey()}, []byte("evil"), true)
 			return data
 		}, depot.ErrWrongFiles},
@@ -288,13 +288,13 @@ func TestArchiveCannotUnpackToMoreThanItsOrderSays(t *testing.T) {
 
 func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 	f := newFixture(t)
-	reservation := f.reservation(depot.FilesLimit)
+	reservation := f.reservation(depot.MaxStoredArchiveBytes)
 	link := f.behindLink(badlink.Faults{})
 	slot := newObject().Slot
 
 	pieces := map[depot.Object]string{}
 	for number := range 2 {
-		o := depot.Object{Slot: slot, Stream: depot.StreamFiles, Number: number}
+		o := depot.Object{Slot: slot, Stream: depot.StreamFiles, SequenceNumber: number}
 		pieces[o] = string(randomBytes(2e6))
 		link.Set(badlink.Faults{OutageAfter: 1e6})
 		if err := f.put(reservation, o, pieces[o]); !errors.Is(err, depot.ErrUnreachable) {

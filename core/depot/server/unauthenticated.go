@@ -19,9 +19,9 @@ import (
 const (
 	// authGracePeriod is how long a connection has to show a token, a signature or the name of an object.
 	authGracePeriod = 3 * time.Second
-	// maxLingering is how many connections may take longer, as they do on a slow connection. The nginx of Debian passes on about
+	// maxPastGrace is how many connections may take longer, as they do on a slow connection. The nginx of Debian passes on about
 	// 380 connections for each processor, and the plane needs most of them.
-	maxLingering = 96
+	maxPastGrace = 96
 	// maxUnverifiedBytes limits, in bytes, all bodies whose signatures the depot has yet to verify.
 	maxUnverifiedBytes = 2 * maxSignedRequestBytes
 )
@@ -32,8 +32,8 @@ const (
 type unauthenticatedConns struct {
 	mu          sync.Mutex
 	graceTimers map[net.Conn]*time.Timer // the timer adds the connection to lingering
-	lingering   []net.Conn               // the oldest first
-	bodies      []*unverifiedBody        // likewise
+	pastGrace   []net.Conn               // the oldest first
+	bodies      []*unverifiedBodyCounter // likewise
 
 	decodeMu sync.Mutex // only one large body is in memory
 }
@@ -47,7 +47,7 @@ func (s *unauthenticatedConns) trackConn(ctx context.Context, conn net.Conn) con
 	if s.graceTimers == nil {
 		s.graceTimers = map[net.Conn]*time.Timer{}
 	}
-	s.graceTimers[conn] = time.AfterFunc(authGracePeriod, func() { s.markLingering(conn) })
+	s.graceTimers[conn] = time.AfterFunc(authGracePeriod, func() { s.markPastGrace(conn) })
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
@@ -57,16 +57,16 @@ func connOf(r *http.Request) net.Conn {
 	return conn
 }
 
-func (s *unauthenticatedConns) markLingering(conn net.Conn) {
+func (s *unauthenticatedConns) markPastGrace(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.graceTimers[conn] == nil {
 		return
 	}
-	s.lingering = append(s.lingering, conn)
-	if len(s.lingering) > maxLingering {
-		closeRawConn(s.lingering[0])
-		s.lingering = slices.Delete(s.lingering, 0, 1)
+	s.pastGrace = append(s.pastGrace, conn)
+	if len(s.pastGrace) > maxPastGrace {
+		closeRawConn(s.pastGrace[0])
+		s.pastGrace = slices.Delete(s.pastGrace, 0, 1)
 	}
 }
 
@@ -96,19 +96,19 @@ func (s *unauthenticatedConns) untrackConn(conn net.Conn) {
 	if timer := s.graceTimers[conn]; timer != nil {
 		timer.Stop()
 		delete(s.graceTimers, conn)
-		s.lingering = slices.DeleteFunc(s.lingering, func(c net.Conn) bool { return c == conn })
+		s.pastGrace = slices.DeleteFunc(s.pastGrace, func(c net.Conn) bool { return c == conn })
 	}
 }
 
-// unverifiedBody counts the bytes that are written to it.
-type unverifiedBody struct {
+// unverifiedBodyCounter counts the bytes that are written to it.
+type unverifiedBodyCounter struct {
 	tracker *unauthenticatedConns
 	conn    net.Conn
 	file    *os.File
 	size    int
 }
 
-func (b *unverifiedBody) Write(p []byte) (int, error) {
+func (b *unverifiedBodyCounter) Write(p []byte) (int, error) {
 	s := b.tracker
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,30 +135,30 @@ func (b *unverifiedBody) Write(p []byte) (int, error) {
 
 // trackBody returns a writer that counts for maxUnverifiedBytes, until release() is called.
 func (s *unauthenticatedConns) trackBody(r *http.Request, file *os.File) (_ io.Writer, release func()) {
-	b := &unverifiedBody{tracker: s, conn: connOf(r), file: file}
+	b := &unverifiedBodyCounter{tracker: s, conn: connOf(r), file: file}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies = append(s.bodies, b)
 	return b, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.bodies = slices.DeleteFunc(s.bodies, func(other *unverifiedBody) bool { return other == b })
+		s.bodies = slices.DeleteFunc(s.bodies, func(other *unverifiedBodyCounter) bool { return other == b })
 	}
 }
 
-// readTeamRequest is verifyTeamRequest for the body of a request. The signature follows the text, so a large body waits on
+// readVerifiedTeamRequest is verifyTeamRequest for the body of a request. The signature follows the text, so a large body waits on
 // the disk until it is complete.
-func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, signer string, err error) {
+func (s *Server) readVerifiedTeamRequest(r *http.Request) (request depot.MemberListRequest, signer string, err error) {
 	body := io.LimitReader(r.Body, maxSignedRequestBytes)
 	if r.ContentLength < 0 || r.ContentLength > maxReservationRequest {
-		file, err := os.CreateTemp(s.store.incomingDir, "")
+		file, err := os.CreateTemp(s.slotStore.incomingDir, "")
 		if err != nil {
 			return request, "", err
 		}
 		defer os.Remove(file.Name())
 		defer file.Close()
 
-		counter, release := s.unauthenticated.trackBody(r, file)
+		counter, release := s.unauthenticatedConns.trackBody(r, file)
 		defer release()
 
 		size, err := io.Copy(io.MultiWriter(counter, file), body)
@@ -170,8 +170,8 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		}
 
 		body = io.NewSectionReader(file, 0, size)
-		s.unauthenticated.decodeMu.Lock()
-		defer s.unauthenticated.decodeMu.Unlock()
+		s.unauthenticatedConns.decodeMu.Lock()
+		defer s.unauthenticatedConns.decodeMu.Unlock()
 	}
 
 	var signed depot.SignedRequest
@@ -183,6 +183,6 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		return request, "", err
 	}
 
-	s.unauthenticated.markAuthenticated(r)
+	s.unauthenticatedConns.markAuthenticated(r)
 	return request, signer, nil
 }

@@ -22,33 +22,33 @@ const (
 // partialUploads keeps the beginnings of objects, one for each slot, so that their uploads can continue. Losing one costs only
 // time, so the files are not flushed and do not survive a restart. It is safe for concurrent use.
 type partialUploads struct {
-	dir            string
-	idleLimitBytes int64 // of the uploads that no request holds, in bytes
-	now            func() time.Time
+	dir          string
+	maxIdleBytes int64 // of the uploads that no request holds
+	now          func() time.Time
 
 	copyMu sync.Mutex // see spool
 
-	mu     sync.Mutex
-	bySlot map[string]*partialUpload
+	mu    sync.Mutex
+	byKey map[string]*partialUpload
 }
 
 // partialUpload is the beginning of an object. Only the request that holds it changes its fields, with partialUploads.mu locked.
 type partialUpload struct {
-	slot, object, mac string
-	size              int64
-	lastWriteAt       time.Time
+	key, object, contentMAC string
+	receivedBytes           int64
+	lastWriteAt             time.Time
 
 	interruptHolder func()        // makes the request that holds the upload end soon; nil if there is none
 	released        chan struct{} // closed when that request has ended
 }
 
-func (s *partialUploads) path(u *partialUpload) string { return filepath.Join(s.dir, "upload-"+u.slot) }
+func (s *partialUploads) path(u *partialUpload) string { return filepath.Join(s.dir, "upload-"+u.key) }
 
-// acquire returns the upload of these bytes, which is empty if the slot had another one. The caller must release it. A
+// takeOver returns the upload of these bytes, which is empty if the slot had another one. The caller must release it. A
 // request that holds the slot is interrupted, because the loss of its connection may not have been noticed yet.
-func (s *partialUploads) acquire(ctx context.Context, slot, object, mac string, interrupt func()) (*partialUpload, error) {
+func (s *partialUploads) takeOver(ctx context.Context, slot, object, mac string, interrupt func()) (*partialUpload, error) {
 	s.mu.Lock()
-	u := s.bySlot[slot]
+	u := s.byKey[slot]
 	for u != nil && u.interruptHolder != nil {
 		u.interruptHolder()
 		released := u.released
@@ -59,13 +59,13 @@ func (s *partialUploads) acquire(ctx context.Context, slot, object, mac string, 
 			return nil, ctx.Err()
 		}
 		s.mu.Lock()
-		u = s.bySlot[slot]
+		u = s.byKey[slot]
 	}
 	defer s.mu.Unlock()
 
-	if u == nil || u.object != object || u.mac != mac {
-		u = &partialUpload{slot: slot, object: object, mac: mac}
-		s.bySlot[slot] = u
+	if u == nil || u.object != object || u.contentMAC != mac {
+		u = &partialUpload{key: slot, object: object, contentMAC: mac}
+		s.byKey[slot] = u
 	}
 
 	u.interruptHolder = interrupt
@@ -77,7 +77,7 @@ func (s *partialUploads) acquire(ctx context.Context, slot, object, mac string, 
 func (s *partialUploads) recordAppend(u *partialUpload, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u.size += int64(n)
+	u.receivedBytes += int64(n)
 	u.lastWriteAt = s.now()
 }
 
@@ -87,7 +87,7 @@ func (s *partialUploads) release(u *partialUpload, keep bool) {
 	defer s.mu.Unlock()
 	u.interruptHolder = nil
 	close(u.released)
-	if keep && u.size > 0 {
+	if keep && u.receivedBytes > 0 {
 		s.evictLocked()
 	} else {
 		s.remove(u)
@@ -98,7 +98,7 @@ func (s *partialUploads) release(u *partialUpload, keep bool) {
 func (s *partialUploads) isInProgress(slot, object string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u := s.bySlot[slot]
+	u := s.byKey[slot]
 	return u != nil && u.object == object && s.now().Sub(u.lastWriteAt) < activeUploadWindow
 }
 
@@ -110,20 +110,20 @@ func (s *partialUploads) sweep() {
 
 // evictLocked removes the uploads that are too old, and the oldest ones beyond the limit. The caller holds the mutex.
 func (s *partialUploads) evictLocked() {
-	newestFirst := slices.SortedFunc(maps.Values(s.bySlot), func(a, b *partialUpload) int { return b.lastWriteAt.Compare(a.lastWriteAt) })
+	newestFirst := slices.SortedFunc(maps.Values(s.byKey), func(a, b *partialUpload) int { return b.lastWriteAt.Compare(a.lastWriteAt) })
 	var used int64
 	for _, u := range newestFirst {
 		if u.interruptHolder != nil {
 			continue
 		}
-		used += depot.QuotaCost(u.size)
-		if used > s.idleLimitBytes || s.now().Sub(u.lastWriteAt) > uploadRetention {
+		used += depot.QuotaCost(u.receivedBytes)
+		if used > s.maxIdleBytes || s.now().Sub(u.lastWriteAt) > uploadRetention {
 			s.remove(u)
 		}
 	}
 }
 
 func (s *partialUploads) remove(u *partialUpload) {
-	delete(s.bySlot, u.slot)
+	delete(s.byKey, u.key)
 	os.Remove(s.path(u)) // the next start removes what stays
 }

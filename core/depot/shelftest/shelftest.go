@@ -32,7 +32,7 @@ func Run(t *testing.T, storage depot.Storage, reservation depot.Reservation, cli
 		var names []string
 		for _, item := range items {
 			names = append(names, item.Name)
-			if item.Size == 0 || item.At.IsZero() {
+			if item.Size == 0 || item.StoredAt.IsZero() {
 				t.Errorf("the listing lacks size or time: %+v", item)
 			}
 		}
@@ -61,7 +61,7 @@ func Run(t *testing.T, storage depot.Storage, reservation depot.Reservation, cli
 		t.Errorf("the link returns %d other bytes: %v", len(data), err)
 	}
 
-	if _, err := storage.Shelf(rand.Text()).Get(ctx, "a.b"); !errors.Is(err, depot.ErrMissing) {
+	if _, err := storage.Shelf(rand.Text()).Get(ctx, "a.b"); !errors.Is(err, depot.ErrObjectNotFound) {
 		t.Errorf("want nothing on the shelf of another team, got %v", err)
 	}
 

@@ -157,7 +157,7 @@ func (f *Factory) DepotClient(location depot.Location) *depot.Client {
 	if f.clients.depots[at] == nil {
 		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.rootCall.Getenv)})
 	}
-	return f.clients.depots[at].SharedCopy()
+	return f.clients.depots[at].CloneSharingTransport()
 }
 
 // Close closes the command's connections.

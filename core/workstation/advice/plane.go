@@ -195,10 +195,10 @@ func (f *Facts) depotSpaceItems() (items []Item) {
 			remedy.Fix("delete other programs' files there, or enlarge the disk").PerformedBy(whoAtDepot)))
 	}
 
-	for _, share := range f.DepotUsage.Shares {
-		percent := share.FilesSpace().UsedPercent()
-		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, percent)
-		refusesFiles := share.UsedBytes+depot.MaxObject > share.FilesLimitBytes
+	for _, share := range f.DepotUsage.KeyShares {
+		percent := share.UsageWithDiskLimit().UsedPercent()
+		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.HolderName, percent)
+		refusesFiles := share.UsedBytes+depot.MaxObjectBytes > share.FilesLimitBytes
 		switch {
 		case percent < DepotWarnPercent:
 		case share.DiskLimitBytes == 0:

@@ -128,7 +128,7 @@ func (p *Plan) uploadFiles(ctx context.Context, reservation depot.Reservation, j
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
 	tooOld := func(po *PendingOrder) bool { return po.LacksFeature(wire.FeatureReleases) }
 	compress := p.planeAcceptsAbout && !slices.ContainsFunc(p.Pending, tooOld)
-	files, err := depot.SendFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
+	files, err := depot.UploadOrderFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}

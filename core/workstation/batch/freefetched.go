@@ -48,17 +48,17 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *FoundOrders) ([]wi
 
 // FetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
 // using a stored delete token, so that it also works for a job that starts with an empty home directory.
-func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, error) {
+func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedFilesRemover, error) {
 	builtIn, isBuiltIn := c.Depot.BuiltIn()
 	if !isBuiltIn {
-		return depot.FetchedRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").
+		return depot.FetchedFilesRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").
 			WithSteps(remedy.Inspect("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
 	need, err := withKeySigner(c.Progress, c.Key, depot.ReserveOptions{Until: time.Now().Add(removerLifetime)})
 	if err != nil {
-		return depot.FetchedRemover{}, err
+		return depot.FetchedFilesRemover{}, err
 	}
-	remover, err := builtIn.NewFetchedRemover(ctx, need)
+	remover, err := builtIn.NewFetchedFilesRemover(ctx, need)
 	return remover, localstate.WrapDepotError(err)
 }

@@ -34,7 +34,7 @@ func withKeySigner(progress Printer, key Key, need depot.ReserveOptions) (depot.
 		return need, err
 	}
 
-	need.NeedsTouch = touch
+	need.SigningNeedsTouch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
 			progress.Notef("touch your security key to reserve storage in the depot")
@@ -126,13 +126,13 @@ func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles
 // reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
 // storage.
 func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
-	need := depot.ReserveOptions{Until: expires.Add(outputLifetime), SlotLimitBytes: depot.OutputLimit, CarriesFiles: withFiles, Urgent: c.Urgent}
+	need := depot.ReserveOptions{Until: expires.Add(outputLifetime), SlotLimitBytes: depot.MaxOutputBytes, NeedsFullLifetime: withFiles, UseEmergencySpace: c.Urgent}
 	if withFiles {
-		need.SlotLimitBytes += depot.FilesLimit
+		need.SlotLimitBytes += depot.MaxStoredArchiveBytes
 	}
 
 	const slack = time.Hour // lets a reservation from earlier in this command still qualify
-	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.SlotLimitBytes <= c.reservedNeed.SlotLimitBytes && need.Urgent == c.reservedNeed.Urgent {
+	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.SlotLimitBytes <= c.reservedNeed.SlotLimitBytes && need.UseEmergencySpace == c.reservedNeed.UseEmergencySpace {
 		return c.reservation, nil
 	}
 
@@ -187,7 +187,7 @@ func (po *PendingOrder) uploadGrant(reservation depot.Reservation) (wire.DepotGr
 	o := po.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
 	if po.putUnsupportedErr != nil {
-		if grant, accepted := s3.PostFormGrant(reservation, slot); accepted {
+		if grant, accepted := s3.FallbackFormGrant(reservation, slot); accepted {
 			return grant, nil
 		}
 	}

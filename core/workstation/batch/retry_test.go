@@ -42,7 +42,7 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 	record, fingerprint := signedRecord(t, 0, func(m *teamRecord) { m.Selected[0].ID = id })
 	public, _ := ssh.NewPublicKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public())
 
-	teamKey, err := depot.NewKey()
+	teamKey, err := depot.NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}

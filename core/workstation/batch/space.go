@@ -36,7 +36,7 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 // fresh container has no local ones.
 func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
 	measured, err := filearchive.Measure(job.Files.Paths())
-	size := measured.Bytes
+	size := measured.ContentBytes
 	if errors.Is(err, filearchive.ErrTooLarge) {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
 	}
@@ -72,15 +72,15 @@ func (c *Client) makeRoomForFiles(ctx context.Context, job *Job) error {
 
 // applicableQuotas returns the quotas that apply to this command's uploads: the whole depot's, and for a limited key, that
 // key's share.
-func (c *Client) applicableQuotas(ctx context.Context) []depot.Space {
+func (c *Client) applicableQuotas(ctx context.Context) []depot.SpaceUsage {
 	usage := c.DepotUsage(ctx)
 	if usage == nil {
 		return nil
 	}
-	spaces := []depot.Space{usage.Space}
-	for _, share := range usage.Shares {
-		if own, err := c.Key.PublicKey(); err == nil && share.Key == ssh.FingerprintSHA256(own) {
-			spaces = append(spaces, share.FilesSpace())
+	spaces := []depot.SpaceUsage{usage.SpaceUsage}
+	for _, share := range usage.KeyShares {
+		if own, err := c.Key.PublicKey(); err == nil && share.KeyFingerprint == ssh.FingerprintSHA256(own) {
+			spaces = append(spaces, share.UsageWithDiskLimit())
 		}
 	}
 	return spaces

@@ -57,8 +57,8 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	}
 
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
-	own, ownErr := depot.NewKey()
-	shared, err := depot.NewKey()
+	own, ownErr := depot.NewAgeKey()
+	shared, err := depot.NewAgeKey()
 	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.PublicKey()}

@@ -72,7 +72,7 @@ type sharedUpload struct {
 func (sharedUpload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
 const (
-	recordsDir = depot.ShelfRecords
+	recordsDir = depot.ShelfRecordsPrefix
 	// uploadSuffix is the name suffix of a record that has an Upload. It lets fleet find files to delete without
 	// downloading every record.
 	uploadSuffix = ".files"
@@ -136,8 +136,8 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 
 // RecordExpiry returns when a batch record in the depot expires. If the key cannot read the record, it returns an upper
 // bound.
-func RecordExpiry(v *teamdir.View, key *depot.Key, item depot.ShelfItem, file []byte) time.Time {
-	latest := item.At.Add(depot.MaxReservationLifetime + recordRetention)
+func RecordExpiry(v *teamdir.View, key *depot.AgeKey, item depot.ShelfItem, file []byte) time.Time {
+	latest := item.StoredAt.Add(depot.MaxReservationLifetime + recordRetention)
 	opened, err := key.Open(file)
 	if err != nil {
 		return latest

@@ -96,7 +96,9 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 		m.recordsByDir[dir] = nil
 	}
 
-	slices.SortFunc(found, func(a, b listedRecord) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(found, func(a, b listedRecord) int {
+		return cmp.Or(a.StoredAt.Compare(b.StoredAt), cmp.Compare(a.Name, b.Name))
+	})
 	for _, listed := range found {
 		dir := depot.ShelfDir(listed.Name)
 		m.recordsByDir[dir] = append(m.recordsByDir[dir], listed.record)
@@ -138,7 +140,7 @@ func (m *TeamRecords) ReadFailed() bool { return m != nil && m.readFailed }
 
 func (m *TeamRecords) reportRejectedRecord(err error) {
 	switch {
-	case !errors.Is(err, depot.ErrNotReader) || m.depot.KeyAdvice == "":
+	case !errors.Is(err, depot.ErrNotRecipient) || m.depot.KeyAdvice == "":
 		m.progress.Notef("fleet: ignoring a record in the depot: %s", err)
 	case !m.missingKeyReported:
 		m.missingKeyReported = true

@@ -65,14 +65,14 @@ func (d Dirs) ForgetDepot() error {
 
 // DepotKey returns this workstation's private age key, which decrypts its output in the depot. It creates the key on
 // first use.
-func (d Dirs) DepotKey() (*depot.Key, error) {
+func (d Dirs) DepotKey() (*depot.AgeKey, error) {
 	path, err := d.stateFile(depotKeyFile)
 	if err != nil {
 		return nil, err
 	}
 
 	if !Exists(path) {
-		key, err := depot.NewKey()
+		key, err := depot.NewAgeKey()
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +87,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 		return nil, err
 	}
 
-	key, err := depot.ParseKey(secret.FromString(string(text)))
+	key, err := depot.ParseAgeKey(secret.FromString(string(text)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}
@@ -99,7 +99,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 type Depot struct {
 	depot.Storage
 	Route depot.Route
-	Key   *depot.Key
+	Key   *depot.AgeKey
 	// KeyAdvice tells the user how to obtain the team's private key. It is empty if this workstation already has that
 	// key, or if there is no team key.
 	KeyAdvice string
@@ -142,17 +142,17 @@ func (d *Depot) Close() {
 func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot.Usage, error) {
 	if !team.Mode().HasChain() {
 		usage, err := d.Usage(ctx, "")
-		usage.Shares = nil
+		usage.KeyShares = nil
 		return usage, err
 	}
 
 	reported, err := d.Usage(ctx, team.List.Team)
 	usage := reported
-	usage.Shares = nil
-	for _, share := range reported.Shares {
-		if holder, _ := team.KeyHolder(share.Key); holder != nil {
-			share.Name = holder.Name
-			usage.Shares = append(usage.Shares, share)
+	usage.KeyShares = nil
+	for _, share := range reported.KeyShares {
+		if holder, _ := team.KeyHolder(share.KeyFingerprint); holder != nil {
+			share.HolderName = holder.Name
+			usage.KeyShares = append(usage.KeyShares, share)
 		}
 	}
 
@@ -168,7 +168,7 @@ func WrapDepotError(err error) error {
 	case errors.Is(err, depot.ErrPinMismatch):
 		return fault.New(fault.Refused, "depot_pin", "%w", err).
 			WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.GitPullHint)
-	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
+	case errors.Is(err, depot.ErrNotRecipient), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(phrase.GitPullHint)
 	case errors.Is(err, depot.ErrShelfUnsupported), errors.Is(err, depot.ErrDirectoriesUnsupported), errors.Is(err, depot.ErrOwnTeamsUnsupported),
 		errors.Is(err, depot.ErrCannotFreeFetched):

@@ -53,7 +53,7 @@ func (s MemberLists) CheckLatest(ctx context.Context, client *planeclient.Client
 		reports, _ = client.SignersWithNewerList(ctx, machines, v.List.Number)
 	}
 	asking.Wait()
-	if s.lacksList(inForce, atDepot.List) {
+	if s.lacksList(inForce, atDepot.ListDigest) {
 		return s.newerListError("the depot")
 	}
 
@@ -134,10 +134,10 @@ func (s MemberLists) CheckNoKeyDropped(ctx context.Context, client *planeclient.
 
 	v := s.plane.Team()
 	if builtIn != nil {
-		if state, err := builtIn.TeamState(ctx, v.List.Team); err != nil || !s.lacksList(inForce, state.List) {
+		if state, err := builtIn.TeamState(ctx, v.List.Team); err != nil || !s.lacksList(inForce, state.ListDigest) {
 			return nil
 		}
-		former, _ := builtIn.FormerKeys(ctx, v.List.Team)
+		former, _ := builtIn.FormerKeyFingerprints(ctx, v.List.Team)
 		for _, key := range inForce.Signers() {
 			if slices.Contains(former, key.Fingerprint) {
 				return errKeyDropped("the depot", key)

@@ -39,7 +39,7 @@ func (d Dirs) TeamCopyDir(team string) (string, error) {
 
 // InvitationKey returns the age key from the running job's invitation, or else the key that SaveInvitationKey stored,
 // or nil.
-func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
+func (d Dirs) InvitationKey(team string) (*depot.AgeKey, error) {
 	if d.Job != nil {
 		return KeyOfInvitation(*d.Job)
 	}
@@ -59,8 +59,8 @@ func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 }
 
 // KeyOfInvitation parses an invitation's Key.
-func KeyOfInvitation(invited invitation.Invitation) (*depot.Key, error) {
-	key, err := depot.ParseKey(invited.Key)
+func KeyOfInvitation(invited invitation.Invitation) (*depot.AgeKey, error) {
+	key, err := depot.ParseAgeKey(invited.Key)
 	if err != nil {
 		return nil, fault.Usagef("cannot read the invitation's key: %w", err)
 	}
@@ -118,7 +118,7 @@ func (d *Depot) loadTeamKeys(dirs Dirs, v *teamdir.View, signPass func(message [
 	d.Key = d.Key.WithFallbacks(teamKeys)
 	if invited != nil &&
 		!slices.Contains(v.WorkstationAgeKeys(), d.Key.PublicKey()) { // prefer the invitation's key, the only one that the job's next container will still have
-		d.Key = invited.WithFallbacks([]*depot.Key{d.Key})
+		d.Key = invited.WithFallbacks([]*depot.AgeKey{d.Key})
 	}
 
 	d.KeyAdvice = dirs.TeamKeyAdvice(v)

@@ -17,7 +17,7 @@ import (
 const maxKeysFile = 1 << 20 // bytes
 
 // TeamKeys returns the team's current and previous private age keys, as far as this workstation has them. v can be nil.
-func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
+func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.AgeKey, err error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
@@ -34,7 +34,7 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	}
 
 	for line := range strings.FieldsSeq(string(text)) {
-		if private, err := depot.ParseKey(secret.FromString(line)); err == nil { // skip a damaged key; SaveTeamKeys recovers it from the directory
+		if private, err := depot.ParseAgeKey(secret.FromString(line)); err == nil { // skip a damaged key; SaveTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}
@@ -77,7 +77,7 @@ func (d Dirs) SaveTeamKeys(a *teamdir.Accepted) error {
 // key, or if the team has none.
 func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	teamKeys, _ := d.TeamKeys(v) // treat unreadable keys as missing
-	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.PublicKey() == v.Chain.Key }) {
+	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.AgeKey) bool { return k.PublicKey() == v.Chain.Key }) {
 		return ""
 	}
 	if v.Mode().InDepot() {

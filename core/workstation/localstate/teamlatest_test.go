@@ -29,7 +29,7 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.SignedText())
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, depot.PathTeam) {
-				json.NewEncoder(w).Encode(depot.TeamState{List: string(list)})
+				json.NewEncoder(w).Encode(depot.TeamState{ListDigest: string(list)})
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
@@ -114,7 +114,7 @@ func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
 				case row.atDepot == "":
 					w.WriteHeader(http.StatusNotFound)
 				case strings.HasSuffix(r.URL.Path, "/list"):
-					json.NewEncoder(w).Encode(depot.TeamState{List: string(row.atDepot)})
+					json.NewEncoder(w).Encode(depot.TeamState{ListDigest: string(row.atDepot)})
 				default:
 					w.Write([]byte(row.former))
 				}

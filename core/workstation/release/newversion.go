@@ -180,7 +180,7 @@ func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *histo
 // deleteFiles deletes the pieces that a failed upload left in the depot.
 func (s *sender) deleteFiles(ctx context.Context, r *history.Release, files *depot.ShelfArchive) error {
 	var pieces []history.Object
-	for number := range len(files.MACs) {
+	for number := range len(files.ObjectMACs) {
 		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveTimeout)

@@ -49,7 +49,7 @@ func (s *sender) planPatchSources(r *history.Release, ready *preparedDelivery) p
 		target = *v.Content.Files
 	} else if measured, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
 		target.SHA256 = v.Content.Work.FilesSHA256
-		target.SizeBytes = measured.Bytes
+		target.SizeBytes = measured.ContentBytes
 	}
 
 	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)
@@ -78,7 +78,7 @@ func (s *sender) suggestAllowPatches(r *history.Release) []string {
 
 func basesOf(patches []*depot.ShelfPatch) (bases []string) {
 	for _, p := range patches {
-		bases = append(bases, p.Base)
+		bases = append(bases, p.BaseSHA256)
 	}
 	return bases
 }
@@ -277,7 +277,7 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 		return nil, errors.Join(err, m.deleteFiles(ctx, m.release, kept))
 	}
 
-	return &depot.ShelfPatch{ShelfArchive: *kept, Base: base}, nil
+	return &depot.ShelfPatch{ShelfArchive: *kept, BaseSHA256: base}, nil
 }
 
 // copyFiles copies an archive to a scratch file. It tries the user's local files or the cache first, and then the
@@ -321,7 +321,7 @@ func (s *scratchFiles) write(fill func(io.Writer) error) (*io.SectionReader, err
 func (s *scratchFiles) copyArchive(archive io.Reader, want *depot.ShelfArchive) (*io.SectionReader, error) {
 	return s.write(func(w io.Writer) error {
 		hash := sha256.New()
-		_, err := io.Copy(io.MultiWriter(w, hash), io.LimitReader(archive, depot.FilesLimit))
+		_, err := io.Copy(io.MultiWriter(w, hash), io.LimitReader(archive, depot.MaxStoredArchiveBytes))
 		if err == nil && hex.EncodeToString(hash.Sum(nil)) != want.SHA256 {
 			return errors.New("the files have changed since they were uploaded")
 		}

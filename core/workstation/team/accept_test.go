@@ -56,7 +56,7 @@ func TestParallelJobsFlushNoMoreThanOne(t *testing.T) { // R56
 
 		signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 		check(err)
-		computer, err := depot.NewKey()
+		computer, err := depot.NewAgeKey()
 		check(err)
 		dir, key := t.TempDir(), keyInMemory{signer}
 		admin := teamlist.Member{Name: "dana", Admin: true, Keys: []string{signerfile.FullSigner(signer.PublicKey()).Key}}

@@ -57,7 +57,7 @@ func (k testKey) Sign(message []byte, namespace string) ([]byte, error) {
 func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 	t.Helper()
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
-	teamKey, keyErr := depot.NewKey()
+	teamKey, keyErr := depot.NewAgeKey()
 	if err := errors.Join(signerErr, keyErr); err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func openMirror(deps Deps, team, dir string, at depot.Location) (*mirror, error)
 	}
 
 	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, LedgerPath: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
-	m.PrivateKeys = func() ([]*depot.Key, error) {
+	m.PrivateKeys = func() ([]*depot.AgeKey, error) {
 		if deps.Plane == nil {
 			return directoryKeys(deps.Dirs, nil)
 		}
@@ -297,7 +297,7 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 		return err
 	}
 
-	atDepot := teamlist.Digest(state.List)
+	atDepot := teamlist.Digest(state.ListDigest)
 	isUnknown := atDepot != "" && !own.HasList(atDepot)
 	if isUnknown || atDepot == own.Head.Digest {
 		return teamdir.ErrOtherList
@@ -315,9 +315,9 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 
 // shareKeys encrypts the team's private keys for the member workstations that do not have them yet. "further" holds
 // keys that this workstation just obtained from an invitation or a key backup.
-func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
+func (t *Editor) shareKeys(ctx context.Context, further []*depot.AgeKey) error {
 	for _, private := range further {
-		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.PublicKey() == private.PublicKey() }) {
+		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.AgeKey) bool { return known.PublicKey() == private.PublicKey() }) {
 			t.TeamKeys = append(t.TeamKeys, private)
 		}
 	}

@@ -47,7 +47,7 @@ func Invite(ctx context.Context, deps Deps, name string, fingerprints []string) 
 		return invited, nil
 	}
 
-	own, err := depot.NewKey()
+	own, err := depot.NewAgeKey()
 	if err != nil {
 		return invited, err
 	}
@@ -107,8 +107,8 @@ func FetchInvitedTeam(ctx context.Context, deps Deps, invited invitation.Invitat
 		return err
 	}
 
-	m.Pass.Token = secret.Text{}          // a stored pass may belong to a different SSH key
-	m.Pass.RenewsFirst = invited.Reusable // only for jobs: a user would have to touch a security key even if the depot is down
+	m.Pass.Token = secret.Text{}              // a stored pass may belong to a different SSH key
+	m.Pass.RenewsBeforeUse = invited.Reusable // only for jobs: a user would have to touch a security key even if the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())

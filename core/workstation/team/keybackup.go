@@ -108,7 +108,7 @@ func (m *mirror) storeKeyBackup(ctx context.Context, deps Deps) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(teamKeys, func(key *depot.Key) bool { return key.PublicKey() == v.Chain.Key }) {
+	if !slices.ContainsFunc(teamKeys, func(key *depot.AgeKey) bool { return key.PublicKey() == v.Chain.Key }) {
 		return errors.New("this workstation does not have the team's key")
 	}
 	defer deps.Key.Close()
@@ -145,17 +145,17 @@ func (m *mirror) clearKeyBackups(ctx context.Context, deps Deps, mark string) er
 // putKeyBackups uploads the content for each key fingerprint. It then reads back the one for the login key, to verify
 // that the depot stored it.
 func (m *mirror) putKeyBackups(ctx context.Context, deps Deps, contents map[string][]byte) error {
-	deposit := depot.Deposit{List: string(deps.Plane.Team().Chain.Pin)}
+	deposit := depot.DirectoryDeposit{ListDigest: string(deps.Plane.Team().Chain.Pin)}
 	for fingerprint, content := range contents {
-		deposit.Envelopes = append(deposit.Envelopes, depot.Envelope{Invitation: teamdir.KeyBackupEnvelopeName(), For: fingerprint, Sealed: content})
+		deposit.Envelopes = append(deposit.Envelopes, depot.KeyEnvelope{InvitationName: teamdir.KeyBackupEnvelopeName(), ForFingerprint: fingerprint, SealedTeamKeys: content})
 	}
 
 	if err := m.AddToDirectory(ctx, deposit); err != nil {
 		return err
 	}
 
-	page, err := m.ReadDirectory(ctx, m.Cursor(), teamdir.KeyBackupEnvelopeName())
-	if err != nil || bytes.Equal(page.Envelope, contents[deps.Plane.Login().KeyFingerprint()]) {
+	page, err := m.ReadDirectoryPage(ctx, m.Cursor(), teamdir.KeyBackupEnvelopeName())
+	if err != nil || bytes.Equal(page.SealedEnvelope, contents[deps.Plane.Login().KeyFingerprint()]) {
 		return err
 	}
 

@@ -27,7 +27,7 @@ func Pull(ctx context.Context, deps Deps, v *teamdir.View, onBehind func()) erro
 		return nil
 	}
 
-	m.PrivateKeys = func() ([]*depot.Key, error) { return directoryKeys(deps.Dirs, v) }
+	m.PrivateKeys = func() ([]*depot.AgeKey, error) { return directoryKeys(deps.Dirs, v) }
 	behind, err := m.IsBehind(ctx)
 	if err == nil && behind {
 		onBehind()
@@ -66,7 +66,7 @@ func restorePreviousLinks(machines, before []teamdir.Machine) (kept bool) {
 }
 
 // directoryKeys returns the private keys that may decrypt the depot's copy of the directory. v can be nil.
-func directoryKeys(dirs localstate.Dirs, v *teamdir.View) ([]*depot.Key, error) {
+func directoryKeys(dirs localstate.Dirs, v *teamdir.View) ([]*depot.AgeKey, error) {
 	computer, err := dirs.DepotKey()
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ import (
 type Recovery struct {
 	location depot.Location
 	backup   *teamdir.KeyBackup
-	teamKeys []*depot.Key
+	teamKeys []*depot.AgeKey
 }
 
 // FindBackup looks in the depot for a key backup that belongs to the user's SSH key. "id" selects a team if there
@@ -55,12 +55,12 @@ func FindBackup(ctx context.Context, deps Deps, at depot.Location, id string) (*
 		}
 
 		client.Pass = &depot.Pass{Team: team, Sign: sign, SaveToken: func(secret.Text) error { return nil }}
-		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelopeName())
+		page, err := client.ReadDirectoryPage(ctx, "", teamdir.KeyBackupEnvelopeName())
 		if err != nil {
 			return nil, localstate.WrapDepotError(err)
 		}
 
-		if backup := teamdir.VerifyKeyBackup(page.Envelope, team, own); backup != nil {
+		if backup := teamdir.VerifyKeyBackup(page.SealedEnvelope, team, own); backup != nil {
 			r.backup = backup
 			found = append(found, team)
 		}
@@ -100,7 +100,7 @@ func (r *Recovery) Fetch(ctx context.Context, deps Deps, identity age.Identity) 
 	}
 	defer m.Close()
 
-	m.PrivateKeys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
+	m.PrivateKeys = func() ([]*depot.AgeKey, error) { return r.teamKeys, nil }
 	switch err := m.Fetch(ctx); {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return nil, errNoBackup("the key backup predates the team's most recent key removal")

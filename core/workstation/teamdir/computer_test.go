@@ -21,8 +21,8 @@ type computer struct {
 	t testing.TB
 	person
 	dir      string
-	own      *depot.Key
-	teamKeys []*depot.Key
+	own      *depot.AgeKey
+	teamKeys []*depot.AgeKey
 	accepted *Accepted
 	touches  int
 	arrivals Arrivals
@@ -45,7 +45,7 @@ func (k keyOfComputer) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 func newComputer(t testing.TB, name string) *computer {
-	own, err := depot.NewKey()
+	own, err := depot.NewAgeKey()
 	must(t, err)
 	return &computer{t: t, person: newPerson(t, name), dir: t.TempDir(), own: own}
 }

@@ -68,8 +68,8 @@ func (d *honestDepot) remoteFor(c *computer) Remote { return d.as(c) }
 
 // dishonestDepot takes everything from everybody. At each request, it claims to have only what shows() leaves.
 type dishonestDepot struct {
-	packs []depot.Pack
-	shows func(packs []depot.Pack) []depot.Pack // can be nil
+	packs []depot.DirectoryPack
+	shows func(packs []depot.DirectoryPack) []depot.DirectoryPack // can be nil
 }
 
 type dishonestRemote struct {
@@ -79,9 +79,9 @@ type dishonestRemote struct {
 
 func (d *dishonestDepot) remoteFor(c *computer) Remote { return dishonestRemote{d, c} }
 
-// ReadDirectory names the caller's own list, so that the caller stores all that it can.
-func (r dishonestRemote) ReadDirectory(context.Context, string, string) (depot.DirectoryPage, error) {
-	page := depot.DirectoryPage{List: r.caller.accepted.View.ListDigest, Cursor: "any", Restarted: true, MayStore: true}
+// ReadDirectoryPage names the caller's own list, so that the caller stores all that it can.
+func (r dishonestRemote) ReadDirectoryPage(context.Context, string, string) (depot.DirectoryPage, error) {
+	page := depot.DirectoryPage{ListDigest: r.caller.accepted.View.ListDigest, Cursor: "any", CursorRestarted: true, CallerMayStore: true}
 	packs := slices.Clone(r.packs)
 	if r.shows != nil {
 		packs = r.shows(packs)
@@ -94,7 +94,7 @@ func (r dishonestRemote) ReadDirectory(context.Context, string, string) (depot.D
 	return page, nil
 }
 
-func (r dishonestRemote) AddToDirectory(_ context.Context, deposit depot.Deposit) error {
+func (r dishonestRemote) AddToDirectory(_ context.Context, deposit depot.DirectoryDeposit) error {
 	if deposit.Pack != nil {
 		r.packs = append(r.packs, *deposit.Pack)
 	}
@@ -104,7 +104,7 @@ func (r dishonestRemote) AddToDirectory(_ context.Context, deposit depot.Deposit
 func (c *computer) use(d testDepot) {
 	state := c.t.TempDir()
 	c.mirror = &Mirror{Dir: c.dir, LedgerPath: filepath.Join(state, "ledger"), Outbox: Outbox(filepath.Join(state, "outbox")), Remote: d.remoteFor(c),
-		PrivateKeys: func() ([]*depot.Key, error) { return append([]*depot.Key{c.own}, c.teamKeys...), nil }}
+		PrivateKeys: func() ([]*depot.AgeKey, error) { return append([]*depot.AgeKey{c.own}, c.teamKeys...), nil }}
 }
 
 // exchange does what a command does, except for joining forks.
@@ -145,7 +145,7 @@ func renaming(name string) func(*Machine) { return func(m *Machine) { m.Name = n
 // invite returns the new computer of a member, with an invitation.
 func (c *computer) invite(d testDepot, name string) *computer {
 	invited := newComputer(c.t, name)
-	key, err := depot.NewKey()
+	key, err := depot.NewAgeKey()
 	must(c.t, err)
 	_, listed := c.read().KeyHolder(invited.fingerprint())
 	must(c.t, c.writer().Invite([]Key{*listed}, key.PublicKey(), time.Now()))

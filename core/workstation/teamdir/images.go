@@ -42,7 +42,7 @@ func (i *Image) check() error {
 
 // Decrypt decrypts the image's secret with the team's private keys, and returns what is needed to read the join requests
 // of machines that boot from the image. It returns false if none of the keys works.
-func (i *Image) Decrypt(teamKeys []*depot.Key) (join.Image, bool) {
+func (i *Image) Decrypt(teamKeys []*depot.AgeKey) (join.Image, bool) {
 	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // a damaged value fails to decrypt below
 	for _, private := range teamKeys {
 		if seal, err := private.Open(sealed); err == nil {

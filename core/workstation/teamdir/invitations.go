@@ -109,7 +109,7 @@ func (a *Accepted) JobAgeKey(fingerprint string, now time.Time) string {
 //
 // It skips the invitations in "served", for which the depot already has an envelope. It returns nothing if this
 // workstation does not have the team's current key.
-func (a *Accepted) invitationEnvelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.Envelope, _ error) {
+func (a *Accepted) invitationEnvelopes(ring *keyRing, served []string, now time.Time) (envelopes []depot.KeyEnvelope, _ error) {
 	for _, i := range a.validInvitations(now) {
 		name := depot.InvitationName(i.Reader)
 		if slices.Contains(served, name) || ring.find(a.View.Chain.Key) == nil {
@@ -129,7 +129,7 @@ func (a *Accepted) invitationEnvelopes(ring *keyRing, served []string, now time.
 		if err != nil {
 			return nil, err
 		}
-		envelopes = append(envelopes, depot.Envelope{Invitation: name, For: i.For, Until: i.Until, Sealed: sealed})
+		envelopes = append(envelopes, depot.KeyEnvelope{InvitationName: name, ForFingerprint: i.For, Until: i.Until, SealedTeamKeys: sealed})
 	}
 
 	return envelopes, nil

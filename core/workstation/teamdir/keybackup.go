@@ -28,7 +28,7 @@ type KeyBackup struct {
 const kindKeyBackup = "key-backup"
 
 // KeyBackupEnvelopeName returns the name under which the depot stores a key backup. The depot treats a backup like an
-// invitation's depot.Envelope.
+// invitation's depot.KeyEnvelope.
 func KeyBackupEnvelopeName() string { return depot.InvitationName(kindKeyBackup) }
 
 // CanSealFor reports whether age can encrypt for an SSH key. It can for Ed25519, and for RSA with 2,048 bits or more.
@@ -39,7 +39,7 @@ func CanSealFor(key Key) bool {
 }
 
 // SignKeyBackup encrypts the team's private keys for an SSH key, and signs the result with the same key.
-func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (teamlist.File, error) {
+func SignKeyBackup(v *View, teamKeys []*depot.AgeKey, key teamlist.SigningKey) (teamlist.File, error) {
 	public, err := key.PublicKey()
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func VerifyKeyBackup(f teamlist.File, team, fingerprint string) *KeyBackup {
 }
 
 // Decrypt decrypts the team's private keys.
-func (b *KeyBackup) Decrypt(identity age.Identity) ([]*depot.Key, error) {
+func (b *KeyBackup) Decrypt(identity age.Identity) ([]*depot.AgeKey, error) {
 	r, err := age.Decrypt(bytes.NewReader(b.Sealed), identity)
 	if err != nil {
 		return nil, err

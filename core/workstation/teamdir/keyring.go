@@ -15,8 +15,8 @@ import (
 // files need not be trusted.
 type keyRing struct {
 	dir            string
-	decryptedByTag map[string]*depot.Key  // by tag
-	sealedByTag    map[string][]sealedKey // by the tag of the key inside
+	decryptedByTag map[string]*depot.AgeKey // by tag
+	sealedByTag    map[string][]sealedKey   // by the tag of the key inside
 }
 
 type sealedKey struct {
@@ -24,8 +24,8 @@ type sealedKey struct {
 	content            []byte // nil means that it must be read from the directory
 }
 
-func newKeyRing(dir string, known []*depot.Key) *keyRing {
-	r := &keyRing{dir: dir, decryptedByTag: map[string]*depot.Key{}, sealedByTag: map[string][]sealedKey{}}
+func newKeyRing(dir string, known []*depot.AgeKey) *keyRing {
+	r := &keyRing{dir: dir, decryptedByTag: map[string]*depot.AgeKey{}, sealedByTag: map[string][]sealedKey{}}
 	for _, key := range known {
 		r.decryptedByTag[keyTag(key.PublicKey())] = key
 	}
@@ -43,7 +43,7 @@ func (r *keyRing) addSealed(name string, content []byte) {
 }
 
 // find returns the private key for a public key, or nil.
-func (r *keyRing) find(public string) *depot.Key {
+func (r *keyRing) find(public string) *depot.AgeKey {
 	for _, sealed := range r.sealedByTag[keyTag(public)] {
 		r.tryDecrypt(sealed.recipientTag) // the directory's key is encrypted for the team's key, so decrypt that first
 	}
@@ -80,7 +80,7 @@ func (r *keyRing) tryDecrypt(wanted string) {
 }
 
 // findAll returns the private keys that the ring has for these public keys, without duplicates.
-func (r *keyRing) findAll(public []string) (keys []*depot.Key) {
+func (r *keyRing) findAll(public []string) (keys []*depot.AgeKey) {
 	for _, one := range slices.Compact(slices.Sorted(slices.Values(public))) {
 		if key := r.find(one); key != nil {
 			keys = append(keys, key)
@@ -89,7 +89,7 @@ func (r *keyRing) findAll(public []string) (keys []*depot.Key) {
 	return keys
 }
 
-func formatKeys(keys []*depot.Key) (text []byte) {
+func formatKeys(keys []*depot.AgeKey) (text []byte) {
 	for _, key := range keys {
 		text = fmt.Appendln(text, key.Secret().Reveal())
 	}
@@ -100,9 +100,9 @@ func formatKeys(keys []*depot.Key) (text []byte) {
 const maxEnvelopeBytes = 1 << 20
 
 // parseKeys parses the output of formatKeys, and skips anything that is not a private key.
-func parseKeys(text []byte) (keys []*depot.Key) {
+func parseKeys(text []byte) (keys []*depot.AgeKey) {
 	for line := range strings.FieldsSeq(string(text[:min(len(text), maxEnvelopeBytes)])) {
-		if key, err := depot.ParseKey(secret.FromString(line)); err == nil {
+		if key, err := depot.ParseAgeKey(secret.FromString(line)); err == nil {
 			keys = append(keys, key)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 
 // Remote is the depot that keeps a team's directory.
 type Remote interface {
-	ReadDirectory(ctx context.Context, after, invitation string) (depot.DirectoryPage, error)
-	AddToDirectory(ctx context.Context, deposit depot.Deposit) error
+	ReadDirectoryPage(ctx context.Context, after, invitation string) (depot.DirectoryPage, error)
+	AddToDirectory(ctx context.Context, deposit depot.DirectoryDeposit) error
 }
 
 // Mirror syncs a team's directory with the copy in the depot, like git pull and git push (invariants 8 to 10). It only
@@ -33,8 +33,8 @@ type Mirror struct {
 	Remote     Remote
 	// PrivateKeys returns this workstation's private age key and the team's private keys that it holds. InvitationKey is the age
 	// key from an invitation file, or nil.
-	PrivateKeys   func() ([]*depot.Key, error)
-	InvitationKey *depot.Key
+	PrivateKeys   func() ([]*depot.AgeKey, error)
+	InvitationKey *depot.AgeKey
 
 	lastResponse depot.DirectoryPage // the depot's last response, without its packs
 }
@@ -108,24 +108,24 @@ func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
 }
 
 // DepotListDigest returns the digest of the depot's current member list, as of its last response.
-func (m *Mirror) DepotListDigest() teamlist.Digest { return teamlist.Digest(m.lastResponse.List) }
+func (m *Mirror) DepotListDigest() teamlist.Digest { return teamlist.Digest(m.lastResponse.ListDigest) }
 
 // Cursor returns how far this workstation has read in the depot's sequence of uploads.
 func (m *Mirror) Cursor() string { return m.readLedger().Cursor }
 
 // Envelope returns the encrypted keys from the depot's last response: those for m.InvitationKey, or the user's key backup
 // if m.InvitationKey is nil.
-func (m *Mirror) Envelope() []byte { return m.lastResponse.Envelope }
+func (m *Mirror) Envelope() []byte { return m.lastResponse.SealedEnvelope }
 
 // MayUpload reports whether the depot's last response allowed this workstation to upload files.
-func (m *Mirror) MayUpload() bool { return m.lastResponse.MayStore }
+func (m *Mirror) MayUpload() bool { return m.lastResponse.CallerMayStore }
 
 func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
 	invitation := KeyBackupEnvelopeName()
 	if m.InvitationKey != nil {
 		invitation = depot.InvitationName(m.InvitationKey.PublicKey())
 	}
-	m.lastResponse, err = m.Remote.ReadDirectory(ctx, after, invitation)
+	m.lastResponse, err = m.Remote.ReadDirectoryPage(ctx, after, invitation)
 	packs = m.lastResponse.Packs
 	m.lastResponse.Packs = nil
 	return packs, err
@@ -139,7 +139,7 @@ func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 		return false, nil
 	}
 	packs, err := m.readPage(ctx, l.Cursor)
-	return err == nil && len(packs) == 0 && !m.lastResponse.Restarted && m.DepotListDigest() == v.Chain.Pin, err
+	return err == nil && len(packs) == 0 && !m.lastResponse.CursorRestarted && m.DepotListDigest() == v.Chain.Pin, err
 }
 
 // IsBehind reports whether Fetch would download anything. It is as cheap as IsCurrent.
@@ -219,7 +219,7 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		}
 	}
 
-	if m.lastResponse.Key != "" && ring.find(m.lastResponse.Key) == nil {
+	if m.lastResponse.DirectoryKey != "" && ring.find(m.lastResponse.DirectoryKey) == nil {
 		return nil, ErrNoDirectoryKey
 	}
 
@@ -238,7 +238,7 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 
 // download returns all packs (uploads) after the ledger's cursor. It collects them all before any is decrypted, because
 // a later pack may contain the key for an earlier one.
-func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _ error) {
+func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.DirectoryPack, _ error) {
 	total := int64(0)
 	for {
 		texts, err := m.readPage(ctx, l.Cursor)
@@ -246,7 +246,7 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 			return nil, err
 		}
 
-		if m.lastResponse.Restarted || l.Cursor == "" {
+		if m.lastResponse.CursorRestarted || l.Cursor == "" {
 			clear(l.Skipped)
 			for name := range l.Files {
 				l.Lacking[name] = true
@@ -256,14 +256,14 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 		before := total
 		for _, text := range texts {
 			total += depot.QuotaCost(int64(len(text)))
-			var pack depot.Pack
-			if total <= depot.MaxDirectoryBytes && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxCursorOrKeyLen {
+			var pack depot.DirectoryPack
+			if total <= depot.MaxDirectoryBytes && json.Unmarshal(text, &pack) == nil && len(pack.RecipientKey) <= maxCursorOrKeyLen {
 				packs = append(packs, pack)
 			}
 		}
 
 		if m.lastResponse.More { // charge a full page, so that endless tiny pages also reach the limit
-			total = max(total, before+depot.PageBytes)
+			total = max(total, before+depot.DirectoryPageBytes)
 		}
 		if total > depot.MaxDirectoryBytes || len(m.lastResponse.Cursor) > maxCursorOrKeyLen {
 			return nil, errDirectoryTooLarge
@@ -285,26 +285,26 @@ func (m *Mirror) keyRing() (*keyRing, error) {
 }
 
 // invitedKeys decrypts the private keys that the depot's last response held for m.InvitationKey.
-func (m *Mirror) invitedKeys() []*depot.Key {
+func (m *Mirror) invitedKeys() []*depot.AgeKey {
 	if m.InvitationKey == nil {
 		return nil
 	}
-	text, _ := m.InvitationKey.Open(m.lastResponse.Envelope) // a missing envelope has no keys
+	text, _ := m.InvitationKey.Open(m.lastResponse.SealedEnvelope) // a missing envelope has no keys
 	return parseKeys(text)
 }
 
 // InvitedTeamKeys returns the team's private keys that this workstation received through its invitation.
-func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
+func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.AgeKey {
 	isTeamKey := map[string]bool{}
 	for _, list := range a.Chain.inForce.Lists() {
 		isTeamKey[list.Key] = true
 	}
-	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.PublicKey()] })
+	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.AgeKey) bool { return !isTeamKey[key.PublicKey()] })
 }
 
 // unpack adds a pack's files to "into", skipping any whose name does not match its content. If the ring cannot decrypt
 // the pack's changes, unpack notes that in l.Skipped.
-func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) {
+func (l *ledger) unpack(pack depot.DirectoryPack, ring *keyRing, into map[string]teamlist.File) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
 			if isValidNameFor(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(normalizeText(f), f) {
@@ -313,27 +313,27 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 		}
 	}
 
-	add(pack.Lists, ListsDir)
-	add(pack.Additions, PeopleDir)
+	add(pack.MemberLists, ListsDir)
+	add(pack.KeyAdditions, PeopleDir)
 	add(pack.SealedKeys, KeysDir)
-	if len(pack.Sealed) == 0 {
+	if len(pack.SealedFiles) == 0 {
 		return
 	}
 
-	key := ring.find(pack.Key)
+	key := ring.find(pack.RecipientKey)
 	if key == nil {
-		l.Skipped[pack.Key] = true
+		l.Skipped[pack.RecipientKey] = true
 		return
 	}
 
 	var changes map[string][]byte
-	if text, err := key.Open(pack.Sealed); err == nil && json.Unmarshal(text, &changes) == nil {
+	if text, err := key.Open(pack.SealedFiles); err == nil && json.Unmarshal(text, &changes) == nil {
 		add(changes, SettingsDir, MachinesDir, ImagesDir)
 	}
 
 	for name := range changes {
 		if into[name] != nil && l.SealedFor[name] == "" {
-			l.SealedFor[name] = keyTag(pack.Key)
+			l.SealedFor[name] = keyTag(pack.RecipientKey)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestWithheldRemovalRevealsNoLaterChange(t *testing.T) { // R46
 	dana.edit(web, renaming("after-removal"))
 	must(t, dana.exchange())
 
-	d.packs[len(d.packs)-1].Lists = nil
+	d.packs[len(d.packs)-1].MemberLists = nil
 	must(t, ada.exchange())
 	d.packs = nil
 	must(t, ada.exchange())
@@ -193,7 +193,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 		t.Error("the job must have the machine, and no key of the team")
 	}
 
-	if err := job.mirror.Remote.AddToDirectory(t.Context(), depot.Deposit{}); !depot.HasStatus(err, http.StatusForbidden) {
+	if err := job.mirror.Remote.AddToDirectory(t.Context(), depot.DirectoryDeposit{}); !depot.HasStatus(err, http.StatusForbidden) {
 		t.Errorf("a deposit of the job: %v", err)
 	}
 }
@@ -201,12 +201,12 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 func FuzzUnpack(f *testing.F) {
 	content := []byte("text\n")
 	for _, prefix := range []string{"members/0001", "members/../../x", "members/.x", "/x", "members/"} {
-		text, _ := json.Marshal(depot.Pack{Lists: map[string][]byte{uniqueName(prefix, content): content}, Sealed: content})
+		text, _ := json.Marshal(depot.DirectoryPack{MemberLists: map[string][]byte{uniqueName(prefix, content): content}, SealedFiles: content})
 		f.Add(text)
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		var pack depot.Pack
+		var pack depot.DirectoryPack
 		if json.Unmarshal(text, &pack) != nil {
 			return
 		}

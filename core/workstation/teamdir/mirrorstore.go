@@ -77,7 +77,7 @@ func (m *Mirror) Upload(ctx context.Context, a *Accepted) (sent bool, err error)
 type plannedDeposit struct {
 	list      *teamlist.SignedList // nil if it has only additions
 	files     map[string]teamlist.File
-	envelopes []depot.Envelope
+	envelopes []depot.KeyEnvelope
 }
 
 // planDeposits decides what Upload uploads.
@@ -107,8 +107,8 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		return nil, ErrFarBehind
 	}
 
-	served := m.lastResponse.Served
-	if m.lastResponse.Key != own.Head.DirectoryKey {
+	served := m.lastResponse.ServedInvitations
+	if m.lastResponse.DirectoryKey != own.Head.DirectoryKey {
 		served = nil
 	}
 
@@ -212,10 +212,10 @@ func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) er
 	return nil
 }
 
-func (p plannedDeposit) seal() (depot.Deposit, error) {
-	deposit := depot.Deposit{Envelopes: p.envelopes}
+func (p plannedDeposit) seal() (depot.DirectoryDeposit, error) {
+	deposit := depot.DirectoryDeposit{Envelopes: p.envelopes}
 	if p.list != nil {
-		deposit.List = string(p.list.Digest)
+		deposit.ListDigest = string(p.list.Digest)
 	}
 	if len(p.files) == 0 {
 		return deposit, nil
@@ -231,7 +231,7 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 		return files
 	}
 
-	deposit.Pack = &depot.Pack{Lists: in(ListsDir), Additions: in(PeopleDir), SealedKeys: in(KeysDir)}
+	deposit.Pack = &depot.DirectoryPack{MemberLists: in(ListsDir), KeyAdditions: in(PeopleDir), SealedKeys: in(KeysDir)}
 	changes := in(SettingsDir, MachinesDir, ImagesDir)
 	if len(changes) == 0 {
 		return deposit, nil
@@ -242,8 +242,8 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 		return deposit, err
 	}
 
-	deposit.Pack.Key = p.list.DirectoryKey
-	deposit.Pack.Sealed, err = depot.Seal([]string{p.list.DirectoryKey}, text)
+	deposit.Pack.RecipientKey = p.list.DirectoryKey
+	deposit.Pack.SealedFiles, err = depot.Seal([]string{p.list.DirectoryKey}, text)
 	return deposit, err
 }
 

@@ -211,9 +211,9 @@ func (m *model) useDepot(isHonest bool) {
 
 	dana.moveTo(m.depot, m.honest[1], m.her)
 	lies := rand.New(rand.NewPCG(m.random.Uint64(), 0))
-	dishonest.shows = func(packs []depot.Pack) []depot.Pack {
-		packs[lies.IntN(len(packs))].Lists = nil
-		return slices.DeleteFunc(packs, func(depot.Pack) bool { return lies.IntN(3) == 0 })
+	dishonest.shows = func(packs []depot.DirectoryPack) []depot.DirectoryPack {
+		packs[lies.IntN(len(packs))].MemberLists = nil
+		return slices.DeleteFunc(packs, func(depot.DirectoryPack) bool { return lies.IntN(3) == 0 })
 	}
 }
 

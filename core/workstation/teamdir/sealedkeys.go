@@ -50,11 +50,11 @@ func (r *dirReader) findComputersWithoutKey() {
 
 // OpenTeamKeys decrypts the team's private keys that the directory holds for this workstation, and appends the new ones
 // to "known". "a" must come from Read, and the team must have a chain.
-func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depot.Key {
+func (a *Accepted) OpenTeamKeys(computer *depot.AgeKey, known []*depot.AgeKey) []*depot.AgeKey {
 	sealed := sealedKeyFiles(a.View.Dir)
 	for _, list := range a.Chain.inForce.Lists() {
 		for _, name := range sealed[keyTag(list.Key)+"-"+keyTag(computer.PublicKey())] {
-			if slices.ContainsFunc(known, func(k *depot.Key) bool { return k.PublicKey() == list.Key }) {
+			if slices.ContainsFunc(known, func(k *depot.AgeKey) bool { return k.PublicKey() == list.Key }) {
 				break
 			}
 			if private := openKeyFile(a.View.Dir, name, computer); private != nil && private.PublicKey() == list.Key {
@@ -67,7 +67,7 @@ func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depo
 }
 
 // openKeyFile decrypts a file in keys/ with a workstation's key. It returns nil on any failure.
-func openKeyFile(dir, name string, computer *depot.Key) *depot.Key {
+func openKeyFile(dir, name string, computer *depot.AgeKey) *depot.AgeKey {
 	f, err := readFile(dir, name, maxSealedKey)
 	if err != nil {
 		return nil
@@ -75,7 +75,7 @@ func openKeyFile(dir, name string, computer *depot.Key) *depot.Key {
 	return openSealedKey(f, computer)
 }
 
-func openSealedKey(f []byte, computer *depot.Key) *depot.Key {
+func openSealedKey(f []byte, computer *depot.AgeKey) *depot.AgeKey {
 	r, err := age.Decrypt(armor.NewReader(bytes.NewReader(f)), computer)
 	if err != nil {
 		return nil
@@ -84,7 +84,7 @@ func openSealedKey(f []byte, computer *depot.Key) *depot.Key {
 	if err != nil {
 		return nil
 	}
-	private, _ := depot.ParseKey(secret.FromString(string(text)))
+	private, _ := depot.ParseAgeKey(secret.FromString(string(text)))
 	return private
 }
 
@@ -97,12 +97,12 @@ func (w Writer) ShareTeamKeys(again bool) (int, error) {
 
 // listKeys holds the private keys generated for a new member list. "directory" encrypts the team's files in the depot,
 // and is nil if the team uses git.
-type listKeys struct{ team, directory *depot.Key }
+type listKeys struct{ team, directory *depot.AgeKey }
 
 // generateListKeys generates new age keys for a member list. It puts the public keys in the list, and returns the private
 // keys.
 func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
-	if keys.team, err = depot.NewKey(); err != nil {
+	if keys.team, err = depot.NewAgeKey(); err != nil {
 		return keys, err
 	}
 
@@ -112,7 +112,7 @@ func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 		return keys, nil
 	}
 
-	if keys.directory, err = depot.NewKey(); err != nil {
+	if keys.directory, err = depot.NewAgeKey(); err != nil {
 		return keys, err
 	}
 
@@ -124,15 +124,15 @@ func generateListKeys(list *teamlist.List) (keys listKeys, err error) {
 // key for the team's key.
 func (t dirWriter) sealKeys(keys listKeys, computers []string) (err error) {
 	if keys.team != nil {
-		_, err = t.sealForReaders([]*depot.Key{keys.team}, computers, false)
+		_, err = t.sealForReaders([]*depot.AgeKey{keys.team}, computers, false)
 	}
 	if keys.directory != nil && err == nil {
-		_, err = t.sealForReaders([]*depot.Key{keys.directory}, []string{keys.team.PublicKey()}, false)
+		_, err = t.sealForReaders([]*depot.AgeKey{keys.directory}, []string{keys.team.PublicKey()}, false)
 	}
 	return err
 }
 
-func (t dirWriter) sealForReaders(teamKeys []*depot.Key, computers []string, again bool) (written int, err error) {
+func (t dirWriter) sealForReaders(teamKeys []*depot.AgeKey, computers []string, again bool) (written int, err error) {
 	sealed := sealedKeyFiles(t.dir)
 	for _, private := range teamKeys {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
@@ -155,7 +155,7 @@ func (t dirWriter) sealForReaders(teamKeys []*depot.Key, computers []string, aga
 	return written, nil
 }
 
-func sealKey(private *depot.Key, computer string) (teamlist.File, error) {
+func sealKey(private *depot.AgeKey, computer string) (teamlist.File, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(computer)
 	if err != nil {

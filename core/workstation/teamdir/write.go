@@ -24,7 +24,7 @@ type Writer struct {
 	Key      teamlist.SigningKey
 	// ComputerKey is this workstation's public age key. TeamKeys are the team's private keys that this workstation holds.
 	ComputerKey string
-	TeamKeys    []*depot.Key
+	TeamKeys    []*depot.AgeKey
 	// BeforeWrite, if not nil, is called with each new file before the file is written to the directory. It is used to
 	// queue uploads (see Outbox.Add). It is not called for a team without a chain.
 	BeforeWrite func(name string, f teamlist.File) error

@@ -17,7 +17,7 @@ import (
 )
 
 // ShelfPrefix is the prefix of the name of every release object in the depot.
-const ShelfPrefix = depot.ShelfReleases
+const ShelfPrefix = depot.ShelfReleasesPrefix
 
 // Kinds of objects.
 const (

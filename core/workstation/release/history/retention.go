@@ -17,8 +17,8 @@ func (r *Release) IsLowOnSpace(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
 	}
-	return usage.IsNearlyFull() || slices.ContainsFunc(usage.Shares, func(share depot.Share) bool {
-		return share.IsNearlyFull() && Find(r.Revisions, func(v *Revision) bool { return v.Signer == share.Key }) != nil
+	return usage.IsNearlyFull() || slices.ContainsFunc(usage.KeyShares, func(share depot.KeyShare) bool {
+		return share.IsNearlyFull() && Find(r.Revisions, func(v *Revision) bool { return v.Signer == share.KeyFingerprint }) != nil
 	})
 }
 
@@ -242,7 +242,7 @@ func usedBy(versions []*Revision) func(Object) bool {
 // CheckFilesStored returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
 // nil.
 func (r *Release) CheckFilesStored(v *Revision) error {
-	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.MACs)
+	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.ObjectMACs)
 	begun := r.Revision(v.Entries)
 	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts) {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).

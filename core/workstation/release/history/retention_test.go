@@ -205,7 +205,7 @@ func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 	onePiece := edit(1, func(v *history.Revision) {
 		v.Files = 1
 		v.Content.Files = new(depot.ShelfArchive)
-		v.Content.Files.MACs = slices.Grow(v.Content.Files.MACs, 1)[:1]
+		v.Content.Files.ObjectMACs = slices.Grow(v.Content.Files.ObjectMACs, 1)[:1]
 	})
 
 	onePart := edit(1, func(v *history.Revision) { v.Entries, v.EntryParts = 1, 1 })

@@ -55,9 +55,9 @@ func PatchBases(covered []string, machines []InstalledFiles) []string {
 func SortPatches(patches []*depot.ShelfPatch, bases []string) {
 	rank := func(p *depot.ShelfPatch) int {
 		switch {
-		case p.Base == "":
+		case p.BaseSHA256 == "":
 			return 2
-		case slices.Index(bases, p.Base) == 0:
+		case slices.Index(bases, p.BaseSHA256) == 0:
 			return 0
 		}
 		return 1

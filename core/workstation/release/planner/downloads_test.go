@@ -63,9 +63,9 @@ func TestWhenVersionGetsPatchFromNothing(t *testing.T) {
 }
 
 func TestPatchOfMajorityComesFirst(t *testing.T) {
-	patches := []*depot.ShelfPatch{{Base: "inherited"}, {}, {Base: "b"}, {Base: "a"}}
+	patches := []*depot.ShelfPatch{{BaseSHA256: "inherited"}, {}, {BaseSHA256: "b"}, {BaseSHA256: "a"}}
 	SortPatches(patches, []string{"a", "b"})
-	if patches[0].Base != "a" || patches[3].Base != "" {
-		t.Errorf("the first base is %q, and the last %q", patches[0].Base, patches[3].Base)
+	if patches[0].BaseSHA256 != "a" || patches[3].BaseSHA256 != "" {
+		t.Errorf("the first base is %q, and the last %q", patches[0].BaseSHA256, patches[3].BaseSHA256)
 	}
 }

@@ -68,7 +68,7 @@ func newReadCache(client *batch.Client) ReadCache {
 // matchesListing reports whether the cached copy can be used for an object that the depot lists: its size and time match the
 // listing, and its content matches the digest in the name.
 func (d cachedDocument) matchesListing(o history.Object, listed depot.ShelfItem) bool {
-	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
+	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.StoredAt))
 	return isListed && (d.justDownloaded || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
 }
 
@@ -88,7 +88,7 @@ func (c documentCache) splitCached(objects []history.Object, listing map[string]
 	valid = documentCache{}
 	for _, o := range objects {
 		if d, known := c[o.Name]; known && d.matchesListing(o, listing[o.Name]) {
-			d.At = listing[o.Name].At
+			d.At = listing[o.Name].StoredAt
 			valid[o.Name] = d
 		} else if isCacheable(o) {
 			lacking = append(lacking, o)
@@ -114,7 +114,7 @@ func (s *Shelf) loadDocuments(ctx context.Context, releases []*history.Release) 
 	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
 		signer, err := file.Signer()
 		if err == nil {
-			s.cacheByRelease[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].At, justDownloaded: true}
+			s.cacheByRelease[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].StoredAt, justDownloaded: true}
 		} else if o.Kind == history.KindIndex { // remember it, or match would take it for a new index and empty the cache every time
 			s.cacheByRelease[o.Release][o.Name] = cachedDocument{}
 		}

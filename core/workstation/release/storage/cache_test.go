@@ -14,7 +14,7 @@ func TestCacheNeverAddsToWhatDepotLists(t *testing.T) { // R53
 	at := time.Unix(1e9, 0)
 	version := history.Header{Kind: history.KindVersion, Release: "till", Number: 1}.ObjectOf([]byte("one"), "key")
 	index := history.Header{Kind: history.KindIndex, Release: "till", Number: 1}.ObjectOf([]byte("two"), "key")
-	listing := map[string]depot.ShelfItem{version.Name: {Size: 3, At: at}, index.Name: {Size: 3, At: at}}
+	listing := map[string]depot.ShelfItem{version.Name: {Size: 3, StoredAt: at}, index.Name: {Size: 3, StoredAt: at}}
 
 	intact := cachedDocument{File: []byte("one"), Signer: "key", At: at}
 	for name, c := range map[string]struct {

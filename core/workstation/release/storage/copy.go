@@ -103,14 +103,14 @@ func (c *copyRun) planMissing(items, present []depot.ShelfItem) (releases map[st
 	const parts, versions = 0, 1
 	releases = map[string]copyStages{}
 	earlier := map[string]int{}
-	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.StoredAt.Compare(b.StoredAt) })
 
 	for _, item := range items {
 		o, inRelease := history.ParseObject(item.Name)
 		switch {
 		case isPresent[item.Name]:
 			continue
-		case strings.HasPrefix(item.Name, depot.ShelfRecords): // a batch's oldest record counts, so keep their sequence
+		case strings.HasPrefix(item.Name, depot.ShelfRecordsPrefix): // a batch's oldest record counts, so keep their sequence
 			records = records.add(earlier[depot.ShelfDir(item.Name)], item)
 			earlier[depot.ShelfDir(item.Name)]++
 		case !inRelease:
@@ -189,7 +189,7 @@ func (c *copyRun) copyStages(ctx context.Context, objects copyStages) error {
 
 func (c *copyRun) copyObject(ctx context.Context, item depot.ShelfItem) error {
 	data, err := c.From.Get(ctx, item.Name)
-	if errors.Is(err, depot.ErrMissing) { // it was pruned or expired after the listing
+	if errors.Is(err, depot.ErrObjectNotFound) { // it was pruned or expired after the listing
 		return nil
 	}
 	if err != nil {
@@ -197,7 +197,7 @@ func (c *copyRun) copyObject(ctx context.Context, item depot.ShelfItem) error {
 	}
 
 	var until time.Time
-	if strings.HasPrefix(item.Name, depot.ShelfRecords) {
+	if strings.HasPrefix(item.Name, depot.ShelfRecordsPrefix) {
 		until = c.RecordExpiry(item, data)
 		if until.Before(time.Now()) { // a bucket removes records late
 			return nil

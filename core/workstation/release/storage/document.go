@@ -13,7 +13,7 @@ var errMalformed = errors.New("its content does not match its name")
 
 // OpenDocument verifies and parses an object. It skips unknown fields.
 func OpenDocument[T history.Document](team teamlist.Digest, o history.Object, file teamlist.File) (s history.SignedDoc[T], err error) {
-	if len(file) > depot.MaxObject {
+	if len(file) > depot.MaxObjectBytes {
 		return s, errMalformed
 	}
 	signer, err := file.Signer()

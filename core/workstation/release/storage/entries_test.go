@@ -35,9 +35,9 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		}
 	}
 
-	teamKey, err := depot.NewKey()
+	teamKey, err := depot.NewAgeKey()
 	must(err)
-	jobKey, err := depot.NewKey()
+	jobKey, err := depot.NewAgeKey()
 	must(err)
 	sealedAt := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now := sealedAt

@@ -92,7 +92,7 @@ func (s *Shelf) excerptDigest(r *history.Release, skipped []history.Object) stri
 		item := s.listing[o.Name]
 		line = append(append(line[:0], o.Name...), 0)
 		line = binary.AppendVarint(line, item.Size)
-		line = binary.AppendVarint(line, item.At.UnixNano())
+		line = binary.AppendVarint(line, item.StoredAt.UnixNano())
 		h.Write(line)
 	}
 

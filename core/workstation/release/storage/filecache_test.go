@@ -11,7 +11,9 @@ import (
 
 type forgetfulShelf struct{ depot.Shelf }
 
-func (forgetfulShelf) Get(context.Context, string) ([]byte, error) { return nil, depot.ErrMissing }
+func (forgetfulShelf) Get(context.Context, string) ([]byte, error) {
+	return nil, depot.ErrObjectNotFound
+}
 func (forgetfulShelf) Put(context.Context, depot.Reservation, string, []byte, time.Time) error {
 	return nil
 }
@@ -29,7 +31,7 @@ func TestPublisherKeepsItsLatestUploads(t *testing.T) {
 		limit int64
 		name  string
 		want  error
-	}{{3, "expired", depot.ErrMissing}, {1, "older", depot.ErrMissing}, {1, "new", nil}} {
+	}{{3, "expired", depot.ErrObjectNotFound}, {1, "older", depot.ErrObjectNotFound}, {1, "new", nil}} {
 		cache.trim(c.limit)
 		if _, err := cache.Get(t.Context(), c.name); err != c.want {
 			t.Errorf("%+v: got %v", c, err)

@@ -56,7 +56,7 @@ func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.Sh
 		return nil
 	}
 
-	for piece := range files.MACs {
+	for piece := range files.ObjectMACs {
 		if _, isListed := s.listing[fmt.Sprint(files.Prefix, piece)]; !isListed {
 			return nil
 		}

@@ -72,7 +72,7 @@ func TestNoPerMachineFileIsAddedWhileListIsInDoubt(t *testing.T) { // R46
 }
 
 func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
-	key, err := depot.NewKey()
+	key, err := depot.NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -236,7 +236,7 @@ func Seal[T history.Body | map[string]history.Entry](s *Shelf, value T) ([]byte,
 
 func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) (value T, err error) {
 	text, err := s.Client.Depot.Key.Open(sealed)
-	if errors.Is(err, depot.ErrNotReader) {
+	if errors.Is(err, depot.ErrNotRecipient) {
 		return value, s.noKeyError()
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {

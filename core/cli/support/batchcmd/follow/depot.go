@@ -30,7 +30,7 @@ type Storage interface {
 // DepotReader reads the output that machines have uploaded. It is safe for concurrent use.
 type DepotReader struct {
 	Storage          Storage
-	DecryptionKey    *depot.Key
+	DecryptionKey    *depot.AgeKey
 	MissingKeyAdvice string // see localstate.Depot
 	Plane            Plane
 	// LookupAudienceKey returns a machine's stored encryption key and audience. The audience locates its output in the depot.
@@ -156,7 +156,7 @@ func (d *DepotReader) startDownload(ctx context.Context, machine, id, stream str
 // one-time key, which have different slots, so it tries both until one has an object.
 func (d *download) getFromEitherSlot(ctx context.Context) ([]byte, error) {
 	data, err := d.Storage.Get(ctx, d.nextObject)
-	if d.oneTimeSlot != nil && errors.Is(err, depot.ErrMissing) {
+	if d.oneTimeSlot != nil && errors.Is(err, depot.ErrObjectNotFound) {
 		other := d.nextObject
 		other.Slot = *d.oneTimeSlot
 		data, err = d.Storage.Get(ctx, other)
@@ -185,7 +185,7 @@ func (d *DepotReader) printOutputFrom(ctx context.Context, one *fanout.MachineCa
 	out := newOutputWriter(one, at)
 	for {
 		body, last, err := stream.awaitNextObject(ctx)
-		if errors.Is(err, ErrNotUploaded) && stream.nextObject.Number > 0 {
+		if errors.Is(err, ErrNotUploaded) && stream.nextObject.SequenceNumber > 0 {
 			if whole, replaced := stream.readMergedOutput(ctx); replaced {
 				return out.write(whole)
 			}
@@ -194,7 +194,7 @@ func (d *DepotReader) printOutputFrom(ctx context.Context, one *fanout.MachineCa
 			return err
 		}
 
-		part, err := depot.ParsePart(body)
+		part, err := depot.ParseOutputPart(body)
 		if err != nil {
 			return err
 		}
@@ -209,19 +209,19 @@ func (d *DepotReader) printOutputFrom(ctx context.Context, one *fanout.MachineCa
 	}
 }
 
-// trailerMatchesStdoutSize reports whether the last part is followed by a depot.EncodeTrailer with this size.
+// trailerMatchesStdoutSize reports whether the last part is followed by a depot.EncodeOutputTrailer with this size.
 func (d *download) trailerMatchesStdoutSize(ctx context.Context, size int64) bool {
 	data, err := d.Storage.Get(ctx, d.nextObject)
 	if err != nil {
 		return false
 	}
 	body, _, err := d.nextObject.OpenSigned(d.expectedSigner, d.DecryptionKey, data)
-	return err == nil && bytes.Equal(body, depot.EncodeTrailer(size))
+	return err == nil && bytes.Equal(body, depot.EncodeOutputTrailer(size))
 }
 
 // readMergedOutput returns the complete output if the machine has merged its parts into one object. That can happen midway
 // through reading, for example while this workstation was asleep.
-func (d *download) readMergedOutput(ctx context.Context) (whole depot.Part, replaced bool) {
+func (d *download) readMergedOutput(ctx context.Context) (whole depot.OutputPart, replaced bool) {
 	first := depot.Object{Slot: d.nextObject.Slot, Stream: depot.StreamOutput}
 	data, err := d.Storage.Get(ctx, first)
 	if err != nil {
@@ -231,7 +231,7 @@ func (d *download) readMergedOutput(ctx context.Context) (whole depot.Part, repl
 	if err != nil || !last {
 		return whole, false
 	}
-	whole, err = depot.ParsePart(body)
+	whole, err = depot.ParseOutputPart(body)
 	return whole, err == nil
 }
 
@@ -242,13 +242,13 @@ func (d *DepotReader) OpenFetchedFiles(ctx context.Context, machine, id string) 
 	if err != nil {
 		return nil, err
 	}
-	return depot.Concatenate(ctx, stream.awaitNextObject), nil
+	return depot.NewReadAheadReader(ctx, stream.awaitNextObject), nil
 }
 
 // objectTimeout returns how long fleet waits for the next object once it is due.
 func (d *download) objectTimeout() time.Duration {
 	switch {
-	case d.nextObject.Stream == depot.StreamFetched && d.nextObject.Number > 0:
+	case d.nextObject.Stream == depot.StreamFetched && d.nextObject.SequenceNumber > 0:
 		return fetchedPieceTimeout
 	case !d.uploadInProgress && d.order.EndedAt != nil && time.Since(d.order.EndedAt.Time) > uploadGracePeriod:
 		return 0
@@ -265,19 +265,19 @@ func (d *download) awaitNextObject(ctx context.Context) (body []byte, last bool,
 	// A machine uploads its first output object when the order starts, so if that is missing, the order probably has no
 	// depot. An order with phases is the exception: it may have broken the network before that upload, and its undo
 	// will repair it.
-	awaitsOrder := d.ExpectsUploads || d.nextObject.Number > 0 || d.nextObject.Stream != depot.StreamOutput
+	awaitsOrder := d.ExpectsUploads || d.nextObject.SequenceNumber > 0 || d.nextObject.Stream != depot.StreamOutput
 	for {
 		data, err := d.getFromEitherSlot(ctx)
 		if err == nil {
 			body, last, err = d.nextObject.OpenSigned(d.expectedSigner, d.DecryptionKey, data)
-			d.nextObject.Number++
-			if errors.Is(err, depot.ErrNotReader) && d.MissingKeyAdvice != "" {
+			d.nextObject.SequenceNumber++
+			if errors.Is(err, depot.ErrNotRecipient) && d.MissingKeyAdvice != "" {
 				err = fmt.Errorf("%w: %s", err, d.MissingKeyAdvice)
 			}
 			return body, last, err
 		}
 
-		missing := errors.Is(err, depot.ErrMissing)
+		missing := errors.Is(err, depot.ErrObjectNotFound)
 		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
 		if errors.Is(err, depot.ErrUploadInProgress) {
 			due = time.Now()
@@ -298,7 +298,7 @@ func (d *download) awaitNextObject(ctx context.Context) (body []byte, last bool,
 		case !errors.Is(err, depot.ErrPinMismatch) && time.Since(due) < d.objectTimeout():
 		case !missing:
 			return nil, false, err
-		case d.nextObject.Number == 0:
+		case d.nextObject.SequenceNumber == 0:
 			return nil, false, fmt.Errorf("not found in the depot: %w", ErrNotUploaded)
 		default:
 			return nil, false, fmt.Errorf("the rest is not in the depot: %w", ErrNotUploaded)

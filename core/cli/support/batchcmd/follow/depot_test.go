@@ -23,7 +23,7 @@ import (
 type shelf struct {
 	Plane
 	t        *testing.T
-	key      *depot.Key
+	key      *depot.AgeKey
 	audience string
 	record   wire.OrderRecord
 	objects  map[int][]byte
@@ -35,7 +35,7 @@ type shelf struct {
 }
 
 func newShelf(t *testing.T) *shelf {
-	key, err := depot.NewKey()
+	key, err := depot.NewAgeKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,9 +48,9 @@ func newShelf(t *testing.T) *shelf {
 func (s *shelf) slot() depot.Slot { return depot.SlotOf(s.audience, "m", "o", time.Unix(1000, 0)) }
 
 func (s *shelf) seal(slot depot.Slot, number int, offset int64, text string) []byte {
-	part := depot.Part{Offset: offset}
+	part := depot.OutputPart{Offset: offset}
 	part.Add(false, []byte(text))
-	data, err := depot.Object{Slot: slot, Stream: depot.StreamOutput, Number: number}.Seal([]string{s.key.PublicKey()}, part.Encode(), number == 1)
+	data, err := depot.Object{Slot: slot, Stream: depot.StreamOutput, SequenceNumber: number}.Seal([]string{s.key.PublicKey()}, part.Encode(), number == 1)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -61,13 +61,13 @@ func (s *shelf) Get(_ context.Context, o depot.Object) ([]byte, error) {
 	if s.failure != nil && time.Since(s.began) < 10*time.Minute {
 		return nil, s.failure
 	}
-	if s.later != nil && o.Number > 0 {
+	if s.later != nil && o.SequenceNumber > 0 {
 		s.objects = s.later
 	}
-	if s.objects[o.Number] == nil || o.Number > 0 && time.Since(s.began) < s.lateBy {
-		return nil, depot.ErrMissing
+	if s.objects[o.SequenceNumber] == nil || o.SequenceNumber > 0 && time.Since(s.began) < s.lateBy {
+		return nil, depot.ErrObjectNotFound
 	}
-	return s.objects[o.Number], nil
+	return s.objects[o.SequenceNumber], nil
 }
 
 func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error) {
@@ -140,10 +140,10 @@ func TestUnsignedOutputIsRefusedOnceKeyIsRecorded(t *testing.T) { // R39
 	}
 
 	s.recorded = key.Public()
-	var part depot.Part
+	var part depot.OutputPart
 	part.Add(false, []byte("one "))
 	first := depot.Object{Slot: s.slot(), Stream: depot.StreamOutput}
-	s.objects[0], _ = first.SealSigned(depot.Signer{Machine: "m", Key: key}, []string{s.key.PublicKey()}, part.Encode(), false)
+	s.objects[0], _ = first.SealSigned(depot.MachineSigner{Machine: "m", Key: key}, []string{s.key.PublicKey()}, part.Encode(), false)
 	if printed, err := s.print(0); printed != "one " || !errors.Is(err, depot.ErrUnsigned) {
 		t.Errorf("got %q, %v", printed, err)
 	}
@@ -171,7 +171,7 @@ func TestDepotContinuesAtOffsetAndNamesGap(t *testing.T) {
 func TestOutputForAnotherComputerIsNamed(t *testing.T) {
 	s := newShelf(t)
 	s.key = newShelf(t).key
-	if _, err := s.print(0); !errors.Is(err, depot.ErrNotReader) {
+	if _, err := s.print(0); !errors.Is(err, depot.ErrNotRecipient) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -179,7 +179,7 @@ func TestOutputForAnotherComputerIsNamed(t *testing.T) {
 func TestReaderContinuesInReplacedOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShelf(t)
-		var part depot.Part
+		var part depot.OutputPart
 		part.Add(false, []byte("one two"))
 		whole, err := depot.Object{Slot: s.slot(), Stream: depot.StreamOutput}.Seal([]string{s.key.PublicKey()}, part.Encode(), true)
 		if err != nil {

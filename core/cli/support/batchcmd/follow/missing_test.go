@@ -94,7 +94,7 @@ type gapThen struct{ err error }
 func (gapThen) Reaches(lookup.Machine) bool { return true }
 
 func (g gapThen) Print(_ context.Context, one *fanout.MachineCall, _ string) error {
-	return cmp.Or(newOutputWriter(one, 0).write(depot.Part{Offset: 7}), g.err)
+	return cmp.Or(newOutputWriter(one, 0).write(depot.OutputPart{Offset: 7}), g.err)
 }
 
 func TestResultReportsGaps(t *testing.T) { // R39

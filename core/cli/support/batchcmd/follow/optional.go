@@ -71,7 +71,7 @@ func (d *DepotReader) hasWholeOutput(ctx context.Context, machine, id string) (b
 			return false, err
 		}
 
-		part, err := depot.ParsePart(body)
+		part, err := depot.ParseOutputPart(body)
 		if err != nil || part.Offset > end {
 			return false, nil
 		}

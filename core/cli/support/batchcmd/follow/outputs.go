@@ -70,7 +70,7 @@ func newOutputWriter(one *fanout.MachineCall, at int64) *outputWriter {
 	return &outputWriter{machineCall: one, nextOffset: at}
 }
 
-func (w *outputWriter) write(part depot.Part) error {
+func (w *outputWriter) write(part depot.OutputPart) error {
 	if part.Offset > w.nextOffset {
 		w.machineCall.Notef("fleet: %d bytes of output are missing, because the machine did not upload them", part.Offset-w.nextOffset)
 		w.machineCall.LostOutputBytes += part.Offset - w.nextOffset
@@ -87,7 +87,7 @@ func (w *outputWriter) write(part depot.Part) error {
 		data := piece.Data[int64(len(piece.Data))-(end-w.nextOffset):]
 		var to io.Writer = countedStdout{w.machineCall}
 		terminal := command.IsTerminal(w.machineCall.Stdout)
-		if piece.Stderr {
+		if piece.IsStderr {
 			to = w.machineCall.RawErr
 			terminal = command.IsTerminal(w.machineCall.Stderr)
 		}
