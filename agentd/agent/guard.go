@@ -60,8 +60,8 @@ func (a *Agent) repairGuardAndService(ctx context.Context, retry bool) {
 
 // outdatedServiceWarning returns a warning if the service files are not those of this version.
 func (a *Agent) outdatedServiceWarning() *wire.Blocker {
-	if state := servicestate.Read(a.Dirs.Data); state.Version == filepath.Base(a.programDir) {
-		return state.Outdated
+	if state := servicestate.Read(a.Dirs.Data); state.AppliedVersionID == filepath.Base(a.programDir) {
+		return state.OutdatedWarning
 	}
 	return nil
 }
@@ -79,11 +79,11 @@ func (a *Agent) rollbackWarning() *wire.Blocker {
 		return nil
 	}
 
-	left := r.From
+	left := r.FromIDPrefix
 	versions := filepath.Join(a.Dirs.Data, agentpath.VersionsDir)
 	installed, _ := os.ReadDir(versions) // without the directory, the warning has the version's hash
 	for _, dir := range installed {
-		if strings.HasPrefix(dir.Name(), r.From) {
+		if strings.HasPrefix(dir.Name(), r.FromIDPrefix) {
 			left = cmp.Or(enroll.VersionIn(filepath.Join(versions, dir.Name())), left)
 		}
 	}
@@ -95,7 +95,7 @@ func (a *Agent) rollbackWarning() *wire.Blocker {
 		b.Detail = "version " + left + " did not keep running after the update, so the machine rolled back to version " + a.Version
 	}
 
-	if r.Damaged {
+	if r.ProgramDamaged {
 		b.Detail = "the executable of version " + left + " is damaged, so the machine rolled back to version " + a.Version
 		b.Remedy = "check the machine's disk, then run fleet update MACHINE"
 	}

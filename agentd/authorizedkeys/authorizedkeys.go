@@ -58,7 +58,7 @@ type SyncResult struct {
 
 // SyncTeamBlock writes the team's full signers into the block. If there is no block, it adds one only if the list asks for it.
 func SyncTeamBlock(path string, list signerfile.TeamList) (SyncResult, error) {
-	content, err := artifact.ReadFile(path, maxFile)
+	content, err := artifact.ReadFileLimited(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return SyncResult{}, err
 	}
@@ -138,7 +138,7 @@ func write(path, text string) error {
 
 // PresentFingerprints returns those of the fingerprints whose keys are in the file.
 func PresentFingerprints(path string, fingerprints []string) (found []string, err error) {
-	content, err := artifact.ReadFile(path, maxFile)
+	content, err := artifact.ReadFileLimited(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

@@ -277,7 +277,7 @@ func (e *enrollment) artifactSignersPath() string {
 // verifyBundle verifies the artifact that this program is part of.
 func (e *enrollment) verifyBundle() (*enroll.Bundle, error) {
 	file := e.artifactSignersPath()
-	b, err := artifact.ReadFile(file, maxKeyFile)
+	b, err := artifact.ReadFileLimited(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.opts.artifactSignersSet {
 		return nil, fault.Usagef("--artifact-signers FILE is required").
 			WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")

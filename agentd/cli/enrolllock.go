@@ -61,7 +61,7 @@ func (l *enrollLock) releaseDuring(ctx context.Context, child func() error, wait
 	if err := child(); err != nil {
 		return err
 	}
-	err := lock.Wait(ctx, func() error { return lock.Try(ctx, l.dataDir) }, waiting)
+	err := lock.RetryWhileHeld(ctx, func() error { return lock.Try(ctx, l.dataDir) }, waiting)
 	l.holdsInstallLock = err == nil
 	return err
 }

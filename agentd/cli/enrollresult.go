@@ -28,7 +28,7 @@ func (e *enrollment) snapshotInstall(ctx context.Context) installSnapshot {
 		agentpath.ServiceFile, agentpath.NoRelaysFile, proxy.SettingFile, enroll.ArtifactSignersFile,
 		agentpath.SignersFile, agentpath.OrderSignersFile, agentpath.LimitedSignersFile,
 	} {
-		content, _ := artifact.ReadFile(filepath.Join(e.dirs.Data, name), maxKeyFile) // most are optional
+		content, _ := artifact.ReadFileLimited(filepath.Join(e.dirs.Data, name), maxKeyFile) // most are optional
 		fmt.Fprintf(digest, "%q", content)
 	}
 

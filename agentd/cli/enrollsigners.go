@@ -28,7 +28,7 @@ func (e *enrollment) readSigners(admitted bool) ([]wire.Signer, error) {
 		return nil, nil
 	}
 
-	b, err := artifact.ReadFile(file, signerfile.MaxTeamText)
+	b, err := artifact.ReadFileLimited(file, signerfile.MaxTeamText)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}

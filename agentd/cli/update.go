@@ -24,7 +24,7 @@ type updateOptions struct {
 	skipSessionWait       bool
 	overwriteServiceFiles bool
 	requiredUptime        time.Duration
-	allowedPluginLosses   artifact.AllowedLosses
+	allowedPluginLosses   artifact.AllowedPluginLosses
 }
 
 func updateCommand() *command.Command {
@@ -53,10 +53,10 @@ waits up to 30 minutes for other orders and workspace scripts.`,
 }
 
 func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	if err := opts.allowedPluginLosses.Check(); err != nil {
+	if err := opts.allowedPluginLosses.CheckNames(); err != nil {
 		return err
 	}
-	args := append(opts.allowedPluginLosses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.ArtifactSignersFile),
+	args := append(opts.allowedPluginLosses.UpdateFlags(), "--artifact-signers", filepath.Join(d.Data, enroll.ArtifactSignersFile),
 		"--overwrite-service-files="+strconv.FormatBool(opts.overwriteServiceFiles),
 		"--signed-by", opts.trustedKey, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.requiredUptime.String(), "update", c.Arg(0))
 	if opts.skipSessionWait {
@@ -69,7 +69,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
 			words = "already runs"
 		}
-		_, err := c.Stdout.Println(words, artifact.Contents{Version: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String())
+		_, err := c.Stdout.Println(words, artifact.Contents{AgentVersion: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String())
 		return err
 	})
 }
@@ -81,10 +81,10 @@ func (e *enrollment) installedContents() artifact.Contents {
 // isBundleNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
 func (e *enrollment) isBundleNewer(b *enroll.Bundle) bool {
 	has, offered := e.installedContents(), artifact.ReadContents(b.Dir)
-	if has.Version != offered.Version {
-		return artifact.Newer(offered.Version, has.Version)
+	if has.AgentVersion != offered.AgentVersion {
+		return artifact.Newer(offered.AgentVersion, has.AgentVersion)
 	}
-	return len(has.Changes(offered)) > 0 && has.CheckPluginsKept(offered, "", artifact.AllowedLosses{}) == nil
+	return len(has.Changes(offered)) > 0 && has.CheckPluginsKept(offered, "", artifact.AllowedPluginLosses{}) == nil
 }
 
 // updateIfOlder updates the installed agent if its service is registered and bundle b is newer.
@@ -107,8 +107,8 @@ func (e *enrollment) updateIfOlder(ctx context.Context, b *enroll.Bundle) error 
 // version as untrusted, so here it only needs to be unaltered (R4).
 func (e *enrollment) installBundle(b *enroll.Bundle, admitted bool) error {
 	has := e.installedContents()
-	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedLosses{})
-	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version()))
+	loss := has.CheckPluginsKept(artifact.ReadContents(b.Dir), "", artifact.AllowedPluginLosses{})
+	better := loss != nil || (len(has.Plugins) > 0 && artifact.Newer(has.AgentVersion, b.Version()))
 	if better && enroll.IsCurrentUnaltered(e.dirs.Data) {
 		return b.CopyToVersionDir(e.dirs.Data)
 	}
@@ -132,7 +132,7 @@ func (e *enrollment) reconcileRunningVersion(ctx context.Context, b *enroll.Bund
 	}
 
 	if st.Artifact == b.ArtifactID {
-		if servicestate.Read(e.dirs.Data).Outdated == nil {
+		if servicestate.Read(e.dirs.Data).OutdatedWarning == nil {
 			return nil
 		}
 		return e.updateToBundle(ctx, b) // applies the service files

@@ -45,7 +45,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	b := &Bundle{Dir: dir}
 
 	var err error
-	if b.manifestBytes, err = artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
+	if b.manifestBytes, err = artifact.ReadFileLimited(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it has no %s", artifact.ManifestFile).(*fault.Error).
 			WithHint("unpack fleet-agent-%s-%s.tar.gz into this directory, and copy the .json and .json.sig files that came with it into the same directory, as %s and %s",
 				runtime.GOOS, runtime.GOARCH, artifact.ManifestFile, artifact.SignatureFile)
@@ -53,7 +53,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
 	}
 
-	if b.signature, err = artifact.ReadFile(filepath.Join(dir, artifact.SignatureFile), maxSig); errors.Is(err, fs.ErrNotExist) {
+	if b.signature, err = artifact.ReadFileLimited(filepath.Join(dir, artifact.SignatureFile), maxSig); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it is not signed: there is no %s", artifact.SignatureFile)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
@@ -84,7 +84,7 @@ func CurrentVersion(data string) string { return VersionIn(filepath.Join(data, a
 
 // VersionIn returns the version of the artifact that is unpacked in dir, or "" if it is not known.
 func VersionIn(dir string) string {
-	b, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
+	b, _ := artifact.ReadFileLimited(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	m, err := artifact.ParseManifest(b)
 	if err != nil {
 		return ""
@@ -109,7 +109,7 @@ func IsCurrentUnaltered(data string) bool {
 	if err != nil {
 		return false
 	}
-	text, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
+	text, _ := artifact.ReadFileLimited(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	b := &Bundle{ArtifactID: filepath.Base(dir)}
 	b.manifest, err = artifact.ParseManifest(text)
 	return err == nil && b.verifyDir(dir) == nil
@@ -144,8 +144,8 @@ func (b *Bundle) Install(data string, signers artifact.Signers) error {
 func (b *Bundle) verifyDir(dir string) error {
 	for _, f := range b.manifest.Files {
 		path := filepath.Join(dir, f.Path)
-		if f.Link != "" {
-			if to, err := os.Readlink(path); err != nil || to != f.Link {
+		if f.LinkTarget != "" {
+			if to, err := os.Readlink(path); err != nil || to != f.LinkTarget {
 				return fmt.Errorf("the symbolic link %s does not match the signed manifest", f.Path)
 			}
 			continue
@@ -168,7 +168,7 @@ func (b *Bundle) verifyDir(dir string) error {
 		}
 	}
 
-	have, err := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
+	have, err := artifact.ReadFileLimited(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	if err == nil && artifact.ID(have) != b.ArtifactID {
 		err = errors.New("the directory contains a different manifest")
 	}
@@ -199,8 +199,8 @@ func (b *Bundle) copyAtomically(versions, final string) (err error) {
 	defer rmtree.Remove(tmp)
 
 	for _, f := range b.manifest.Files {
-		if f.Link != "" {
-			err = os.Symlink(f.Link, filepath.Join(tmp, f.Path))
+		if f.LinkTarget != "" {
+			err = os.Symlink(f.LinkTarget, filepath.Join(tmp, f.Path))
 		} else {
 			err = b.copyFile(tmp, f)
 		}

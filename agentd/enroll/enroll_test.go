@@ -163,12 +163,12 @@ func bundleOf(t *testing.T, version string) (dir string, signers artifact.Signer
 
 	dir = t.TempDir()
 	m := &artifact.Manifest{Schema: wire.SchemaArtifact, Version: version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Archive: artifact.Archive{SHA256: strings.Repeat("0", 64), Size: 1}}
+		Archive: artifact.ArchiveInfo{SHA256: strings.Repeat("0", 64), Size: 1}}
 	for _, name := range []string{artifact.Agent, artifact.Probes, artifact.Shim, artifact.Plugins} {
 		f := artifact.File{Path: name, Mode: 0o755, Size: int64(len(name)), SHA256: secret.FromString(name).Digest().Hex()}
 		if name == artifact.Probes {
-			f = artifact.File{Path: name, Link: artifact.Plugins}
-			err = os.Symlink(f.Link, filepath.Join(dir, name))
+			f = artifact.File{Path: name, LinkTarget: artifact.Plugins}
+			err = os.Symlink(f.LinkTarget, filepath.Join(dir, name))
 		} else {
 			err = os.WriteFile(filepath.Join(dir, name), []byte(name), 0o755)
 		}

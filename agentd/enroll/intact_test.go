@@ -37,7 +37,7 @@ func TestInstalledVersionMustMatchManifest(t *testing.T) { // R3
 			t.Fatal(err)
 		}
 
-		files := []artifact.File{{Path: "agentd", Size: 5, SHA256: artifact.ID([]byte("agent"))}, {Path: "link", Link: "agentd"}}
+		files := []artifact.File{{Path: "agentd", Size: 5, SHA256: artifact.ID([]byte("agent"))}, {Path: "link", LinkTarget: "agentd"}}
 		b := &Bundle{ArtifactID: artifact.ID([]byte("signed")), manifest: &artifact.Manifest{Files: files}}
 		if err := b.verifyDir(dir); (err == nil) != (name == "intact") {
 			t.Errorf("%s: got %v", name, err)
@@ -52,7 +52,7 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 		t.Skip("there is no agent for this platform")
 	}
 
-	for _, name := range build.Kind.Programs() {
+	for _, name := range build.Kind.RequiredPrograms() {
 		build.Files[name] = []byte(name)
 	}
 

@@ -45,15 +45,15 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 
 	if name == firstparty.Program && len(args) == 3 && args[1] == osservice.ImageVerb {
 		if manager := firstparty.ImageManager(args[2]); manager != nil {
-			return osservice.ImageMain(manager, stderr)
+			return osservice.PrepareImageMain(manager, stderr)
 		}
 	}
 
 	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.JoinVerb {
-		return osservice.JoinMain(args[2:], version, stderr)
+		return osservice.JoinServiceMain(args[2:], version, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == steps.ServiceVerb {
-		return maintain.ServiceMain(args[2:], version, agentLog, stdout, stderr)
+		return maintain.ServiceStepMain(args[2:], version, agentLog, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)

@@ -40,8 +40,8 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	}
 
 	// A repair of an admitted machine leaves its signers alone, so it need not wait for the depot.
-	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeamList != nil && op.mayBeAdmittedAnew(ctx, was) {
-		if err := op.env.CheckTeamList(ctx); err != nil {
+	if len(op.opts.ReplacementSigners) == 0 && op.env.CheckTeamListFresh != nil && op.mayNeedAdmission(ctx, was) {
+		if err := op.env.CheckTeamListFresh(ctx); err != nil {
 			return false, "", err
 		}
 	}
@@ -49,15 +49,15 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
 		InstallationDigest: op.inst.InstallationID.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
-		Name: cmp.Or(op.opts.Name, op.opts.NameFromHost()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
+		Name: cmp.Or(op.opts.MachineName, op.opts.NameFromHost()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
 	}
 
 	a, err := op.env.Plane.Admit(ctx, request)
 	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
 	// matching credential. Replace that record.
-	fromOtherPlane := was.Machine != "" && was.Plane != op.env.PlaneURL
+	fromOtherPlane := was.MachineID != "" && was.PlaneURL != op.env.PlaneURL
 
-	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.Machine != a.Machine
+	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.MachineID != a.Machine
 	if op.opts.ReplacePlane && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
 			return false, "", err
@@ -69,14 +69,14 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	}
 
 	op.admission = a
-	op.inst.Machine = a.Machine
-	if was.CredentialWorked && was.Plane != op.env.PlaneURL {
-		op.oldPlaneURL = was.Plane
+	op.inst.MachineID = a.Machine
+	if was.CredentialWorked && was.PlaneURL != op.env.PlaneURL {
+		op.oldPlaneURL = was.PlaneURL
 	}
 
 	if a.Status != wire.AdmitLiving {
 		op.newCredential = fresh
-		return false, a.Machine, op.env.Links.NoteFirstLabels(a.Machine, op.opts.Labels)
+		return false, a.Machine, op.env.Links.QueueFirstLabelsForTeam(a.Machine, op.opts.Labels)
 	}
 
 	if !op.inst.DiskState.HasCredential {
@@ -92,12 +92,12 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
 }
 
-// mayBeAdmittedAnew reports false if the installation belongs to a machine that this plane knows.
-func (op *installer) mayBeAdmittedAnew(ctx context.Context, was steps.Admission) bool {
-	if !op.inst.DiskState.HasCredential || was.Machine == "" {
+// mayNeedAdmission reports false if the installation belongs to a machine that this plane knows.
+func (op *installer) mayNeedAdmission(ctx context.Context, was steps.Admission) bool {
+	if !op.inst.DiskState.HasCredential || was.MachineID == "" {
 		return true
 	}
-	_, err := op.env.Plane.Machine(ctx, was.Machine)
+	_, err := op.env.Plane.Machine(ctx, was.MachineID)
 	return err != nil
 }
 
@@ -115,23 +115,23 @@ func ExplainTokenRefusal(ctx context.Context, whoami func(context.Context) (wire
 // checkMayLeavePlane returns an error if the machine belongs to another plane, unless the person asks to move it
 // with --replace. It runs before the admission, so that a refusal changes nothing.
 func (op *installer) checkMayLeavePlane(ctx context.Context, was steps.Admission) error {
-	if !was.CredentialWorked || was.Plane == "" || was.Plane == op.env.PlaneURL {
+	if !was.CredentialWorked || was.PlaneURL == "" || was.PlaneURL == op.env.PlaneURL {
 		return nil
 	}
-	if _, err := op.env.Plane.Machine(ctx, was.Machine); !steps.UnknownAtPlane(err) {
+	if _, err := op.env.Plane.Machine(ctx, was.MachineID); !steps.IsMachineUnknown(err) {
 		return err // nil means that this is the same plane under a different URL
 	}
 
-	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", op.opts.Host, was.Machine, was.Plane)
+	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", op.opts.Host, was.MachineID, was.PlaneURL)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
 	if !op.opts.ReplacePlane {
 		return refusal.WithHint("to move it to %s, run the same command with --replace", op.env.PlaneURL)
 	}
-	if op.env.Confirm == nil {
+	if op.env.ConfirmPlaneMove == nil {
 		return nil
 	}
 
-	yes, err := op.env.Confirm(ctx, state+".",
+	yes, err := op.env.ConfirmPlaneMove(ctx, state+".",
 		"The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
 	if err == nil && !yes {
 		return refusal
@@ -143,11 +143,11 @@ func (op *installer) checkMayLeavePlane(ctx context.Context, was steps.Admission
 // withdrawTimeout is the time limit for deleting the machine record after a failed install.
 const withdrawTimeout = 15 * time.Second
 
-// deleteNewRecord deletes the machine record that a failed install created, and returns the install's error (`cause`),
+// cleanUpFailedAdmission deletes the machine record that a failed install created, and returns the install's error (`cause`),
 // possibly with an added hint. It keeps the record if it may still be needed: if the machine has checked in or is
 // trying to, if the agent only needs to be started, or if another install has taken over. After an interrupt it skips
 // the cleanup, so that the command exits at once.
-func (op *installer) deleteNewRecord(ctx context.Context, cause error) error {
+func (op *installer) cleanUpFailedAdmission(ctx context.Context, cause error) error {
 	f := fault.Of(cause)
 	id := op.admission.Machine
 	if op.admission.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == lock.CodeHeld {
@@ -162,10 +162,10 @@ func (op *installer) deleteNewRecord(ctx context.Context, cause error) error {
 		if err == nil && row.LastCheck == nil {
 			_, err = op.env.Plane.Delete(ctx, id)
 			if err == nil { // the team must not get an entry for it
-				_ = op.env.Links.NoteDeleted(id) // fleet team status names one that stays
+				_ = op.env.Links.QueueDeletionForTeam(id) // fleet team status names one that stays
 			}
 		}
-		if err == nil || steps.UnknownAtPlane(err) {
+		if err == nil || steps.IsMachineUnknown(err) {
 			if f.Code == "service_failed" {
 				return steps.AddHint(cause, "the service is still installed on the machine; to remove it, run: "+op.inst.UninstallCommand(op.inst.Scope, ""))
 			}
@@ -176,14 +176,14 @@ func (op *installer) deleteNewRecord(ctx context.Context, cause error) error {
 	return steps.AddHint(cause, "the plane keeps the machine record so that you can retry the install; to abandon it, run: fleet delete "+id)
 }
 
-// withReturnHint adds a hint that explains how to return to the old plane. It does so only if a move between
+// withMoveBackHint adds a hint that explains how to return to the old plane. It does so only if a move between
 // planes failed after the machine's credential was replaced.
-func (op *installer) withReturnHint(cause error) error {
+func (op *installer) withMoveBackHint(cause error) error {
 	if op.oldPlaneURL == "" || !op.inst.HasNewCredential {
 		return cause
 	}
 	return steps.AddHint(cause, "the machine has left its old plane; to move it back, run: "+
-		op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.oldPlaneURL))
+		op.inst.Conn.Destination().FleetCommandLine("install", "--replace", "--plane", op.oldPlaneURL))
 }
 
 // NameFromHost returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".
@@ -191,7 +191,7 @@ func (op *installer) withReturnHint(cause error) error {
 func (o Options) NameFromHost() string {
 	host := strings.TrimPrefix(o.Host, "ssh://")
 	host = host[strings.LastIndex(host, "@")+1:]
-	if strings.ContainsAny(host, ".:") || o.SSH.Port != 0 || host == "localhost" || naming.CheckName(host) != nil {
+	if strings.ContainsAny(host, ".:") || o.SSHFlags.Port != 0 || host == "localhost" || naming.CheckName(host) != nil {
 		return ""
 	}
 	return host

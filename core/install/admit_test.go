@@ -52,7 +52,7 @@ func TestOnlyNewMachineWaitsForTeamCheck(t *testing.T) { // R46
 			checks := 0
 			op.inst.DiskState.HasCredential = row.hasCredential
 			op.env.Plane = planeUntilAdmit{known: row.known}
-			op.env.CheckTeamList = func(context.Context) error {
+			op.env.CheckTeamListFresh = func(context.Context) error {
 				checks++
 				return errStale
 			}

@@ -26,11 +26,11 @@ func (e *Env) RunAgentd(ctx context.Context, l sshlink.Link, in []byte, args ...
 
 // NotSignersError says that a machine lacked some of the keys that it was to remove. It has lost the others.
 type NotSignersError struct {
-	Fingerprints []string
+	MissingFingerprints []string
 }
 
 func (e *NotSignersError) Error() string {
-	return "not a signer of this machine: " + strings.Join(e.Fingerprints, ", ")
+	return "not a signer of this machine: " + strings.Join(e.MissingFingerprints, ", ")
 }
 
 // RemoveSigners removes keys from a linked machine. "number" is the flag --number, with its value. The error can wrap a
@@ -67,7 +67,7 @@ func (e *Env) runAgentdScript(ctx context.Context, l sshlink.Link, open openFunc
 		}
 	}
 
-	res, err := m.inst.Remote.RunScript(ctx, withSecret(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
+	res, err := m.inst.RemoteShell.RunScript(ctx, withSecretStdin(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
 data=$1
 shift
 ` + body}, in))

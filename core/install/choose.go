@@ -13,11 +13,11 @@ import (
 
 // ReasonToKeepAgent says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
 func ReasonToKeepAgent(has, offered artifact.Contents) string {
-	if artifact.Newer(has.Version, offered.Version) {
-		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.Version)
+	if artifact.Newer(has.AgentVersion, offered.AgentVersion) {
+		return fmt.Sprintf("keeping agent %s because this workstation only has the older %s", has, offered.AgentVersion)
 	}
-	if err := has.CheckPluginsKept(offered, "", artifact.AllowedLosses{}); err != nil {
-		return fmt.Sprintf("keeping agent %s because otherwise %s", has.Version, fault.Of(err).Msg)
+	if err := has.CheckPluginsKept(offered, "", artifact.AllowedPluginLosses{}); err != nil {
+		return fmt.Sprintf("keeping agent %s because otherwise %s", has.AgentVersion, fault.Of(err).Msg)
 	}
 	return ""
 }
@@ -26,17 +26,17 @@ func ReasonToKeepAgent(has, offered artifact.Contents) string {
 // disk nor is there already.
 func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVersion) (err error) {
 	inst := op.inst
-	if op.artifact, op.versionNote, err = op.keepOrReplace(ctx, current); err != nil {
+	if op.artifact, op.versionNote, err = op.pickOwnOrOffered(ctx, current); err != nil {
 		return err
 	}
 
-	op.version = op.artifact.ID
-	full := checkSpace(inst.Facts)
+	op.targetVersionID = op.artifact.ID
+	full := checkDiskSpace(inst.Facts)
 	if full == nil {
 		return nil
 	}
 
-	there, err := steps.IsIntact(ctx, inst.Remote, inst.Dirs.Data, op.artifact)
+	there, err := steps.IsVersionIntact(ctx, inst.RemoteShell, inst.Dirs.Data, op.artifact)
 	if err != nil || !there {
 		return errors.Join(err, full)
 	}
@@ -44,11 +44,11 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.StoredVer
 	return nil
 }
 
-// keepOrReplace returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
+// pickOwnOrOffered returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
 // older agent can replace a damaged one, but not at the cost of a plugin.
-func (op *installer) keepOrReplace(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
+func (op *installer) pickOwnOrOffered(ctx context.Context, current steps.StoredVersion) (_ *artifact.Artifact, note string, _ error) {
 	inst := op.inst
-	recipe, err := op.env.Artifacts.RecipeWithAll(inst.Facts.GOOS, inst.Facts.GOARCH)
+	recipe, err := op.env.ArtifactComposer.RecipeWithAllPlugins(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return nil, "", err
 	}
@@ -58,27 +58,27 @@ func (op *installer) keepOrReplace(ctx context.Context, current steps.StoredVers
 		if kept != nil || err != nil {
 			return kept, why, err
 		}
-		if err := current.CheckPluginsKept(recipe.Contents, "", artifact.AllowedLosses{}); err != nil {
+		if err := current.CheckPluginsKept(recipe.Contents, "", artifact.AllowedPluginLosses{}); err != nil {
 			return nil, "", fault.New(fault.Refused, artifact.CodePluginKept, "cannot replace the damaged agent: %s", fault.Of(err).Msg).
 				WithHint("first install the machine's plugins on this workstation (fleet help plugin install)")
 		}
-		note = fmt.Sprintf("replacing the damaged agent %s with the older %s", current.Version, recipe.Version)
+		note = fmt.Sprintf("replacing the damaged agent %s with the older %s", current.AgentVersion, recipe.AgentVersion)
 	}
 
-	art, err := artifactFor(ctx, inst, current.ID, recipe)
+	art, err := signUnlessInstalled(ctx, inst, current.ID, recipe)
 	return art, note, err
 }
 
-// artifactFor returns the artifact of a recipe. If the machine has it as its version `current`, no key is needed.
-func artifactFor(ctx context.Context, inst *steps.Installation, current string, recipe addplugins.Recipe) (*artifact.Artifact, error) {
+// signUnlessInstalled returns the artifact of a recipe. If the machine has it as its version `current`, no key is needed.
+func signUnlessInstalled(ctx context.Context, inst *steps.Installation, current string, recipe addplugins.Recipe) (*artifact.Artifact, error) {
 	art, err := recipe.Pack()
 	if err != nil {
 		return nil, err
 	}
 	if art.Signature == nil && art.ID == current {
-		if intact, err := steps.IsIntact(ctx, inst.Remote, inst.Dirs.Data, art); intact || err != nil {
+		if intact, err := steps.IsVersionIntact(ctx, inst.RemoteShell, inst.Dirs.Data, art); intact || err != nil {
 			return art, err
 		}
 	}
-	return recipe.Signed()
+	return recipe.PackAndSign()
 }

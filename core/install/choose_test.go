@@ -18,7 +18,7 @@ func installerOver(t *testing.T, version string, plugins ...string) *installer {
 	agent.status.Sessions = 1
 	op := installerOf(t, toShell{toAgent: toAgent{agent: agent}})
 	op.inst.Facts.GOOS, op.inst.Facts.GOARCH = "linux", "amd64"
-	op.env.Artifacts, _ = stockOf(t, op.inst.Facts, "2.0.0")
+	op.env.ArtifactComposer, _ = stockOf(t, op.inst.Facts, "2.0.0")
 
 	files := map[string][]byte{}
 	for _, name := range append(plugins, artifact.Agent, artifact.Shim, artifact.Probes, artifact.Plugins, artifact.Lock) {
@@ -49,7 +49,7 @@ func TestInstallDowngradesOnlyDamagedAgent(t *testing.T) { // R4
 		want    string
 	}{{"1.0.0", false, "2.0.0"}, {"3.0.0", false, "3.0.0"}, {"3.0.0", true, "2.0.0"}} {
 		op := installerOver(t, c.has)
-		current, err := op.inst.ReadCurrent(t.Context())
+		current, err := op.inst.ReadCurrentVersion(t.Context())
 		if err == nil && c.damaged {
 			err = os.Truncate(filepath.Join(op.inst.Dirs.Data, agentpath.CurrentLink, artifact.Agent), 0)
 		}
@@ -57,7 +57,7 @@ func TestInstallDowngradesOnlyDamagedAgent(t *testing.T) { // R4
 			t.Fatal(err)
 		}
 
-		art, _, err := op.keepOrReplace(t.Context(), current)
+		art, _, err := op.pickOwnOrOffered(t.Context(), current)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +73,7 @@ func TestUpdateRemovesPluginOnlyOnRequest(t *testing.T) { // R4
 		"probe-b": artifact.CodePluginKept,
 	} {
 		op := installerOver(t, "1.0.0", "fleet-probe-a")
-		op.env.PluginLosses.Remove = []string{removed}
+		op.env.AllowedPluginLosses.Remove = []string{removed}
 		if _, err := op.env.updateConnected(t.Context(), linkedOf(op)); fault.CodeOf(err) != want {
 			t.Errorf("--remove-plugin %s: got %v, want code %q", removed, err, want)
 		}
@@ -90,8 +90,8 @@ func TestAutomaticUpdateChangesNoPlugin(t *testing.T) { // R4
 		"different build": {machine: []string{"fleet-probe-a"}, workstation: []string{"fleet-probe-a"}, want: artifact.CodePluginKept},
 	} {
 		op := installerOver(t, "1.0.0", c.machine...)
-		op.env.Artifacts, _ = stockOf(t, op.inst.Facts, "2.0.0", c.workstation...)
-		if _, err := op.env.withSamePlugins(t.Context(), op.inst); fault.CodeOf(err) != c.want {
+		op.env.ArtifactComposer, _ = stockOf(t, op.inst.Facts, "2.0.0", c.workstation...)
+		if _, err := op.env.stockWithSamePlugins(t.Context(), op.inst); fault.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %q", name, err, c.want)
 		}
 	}

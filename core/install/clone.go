@@ -14,11 +14,11 @@ import (
 // A host with a cloned disk has the same identity as the original. Installing on the clone must not overwrite
 // the original's link, or every later command would reach the wrong host (R28).
 
-// formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
+// storedLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
 // link and this install use the same SSH destination.
-func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
+func (op *installer) storedLink() (l sshlink.Link, same bool, err error) {
 	links, err := op.env.Links.All()
-	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.MachineID == op.inst.Machine }); i >= 0 {
+	if i := slices.IndexFunc(links, func(l sshlink.Link) bool { return l.MachineID == op.inst.MachineID }); i >= 0 {
 		l = links[i]
 	}
 	return l, linkHasDestination(l, op.conn.Destination()), err
@@ -28,23 +28,23 @@ func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
 // to detect a clone, so refuseClone also uses a heuristic: the plane reports the machine as running, but this install
 // has a different SSH destination, OS machine ID and name.
 func (op *installer) refuseClone(ctx context.Context) error {
-	l, same, err := op.formerLink()
+	l, same, err := op.storedLink()
 	if same || err != nil {
 		return err
 	}
 
-	row, err := op.env.Plane.Machine(ctx, op.inst.Machine)
+	row, err := op.env.Plane.Machine(ctx, op.inst.MachineID)
 	if err != nil {
 		return err
 	}
 
-	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).OSMachineIDDigest
-	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
-	if row.CloneSuspected || (allNew && IsAgentRunning(row)) {
+	newID := agentpath.IsPerHostDir(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostIdentityOf(op.inst.Facts).OSMachineIDDigest
+	allNew := l.Host != "" && newID && op.opts.MachineName != "" && op.opts.MachineName != row.Name
+	if row.CloneSuspected || (allNew && IsReportedRunning(row)) {
 		return fault.New(fault.Refused, "clone_suspected",
 			"%s has the identity of %s (%s), which also appears to be running on another host", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
-				op.inst.AgentdCommand("uninstall"), op.conn.Destination().Command("host", "link", row.ID))
+				op.inst.AgentdCommand("uninstall"), op.conn.Destination().FleetCommandLine("host", "link", row.ID))
 	}
 
 	return nil

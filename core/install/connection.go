@@ -23,14 +23,14 @@ import (
 
 // linkHasDestination reports whether the link has this destination.
 func linkHasDestination(l sshlink.Link, d steps.Destination) bool {
-	return l.Host == d.Host && slices.Equal(l.SSHArgs, d.Args)
+	return l.Host == d.Host && slices.Equal(l.SSHArgs, d.SSHArgs)
 }
 
 // sshConnection is a connection over SSH. Only over SSH does an operation have to search for the installation.
 type sshConnection interface {
 	steps.Connection
-	// current returns the SSH connection. An upload can replace it, so do not keep the result.
-	current() *ssh.Conn
+	// currentConn returns the SSH connection. An upload can replace it, so do not keep the result.
+	currentConn() *ssh.Conn
 }
 
 // sshBase holds what ownedSSH and borrowedSSH have in common.
@@ -42,9 +42,9 @@ type sshBase struct {
 	sudo  bool // work as root, through sudo
 }
 
-func (c *sshBase) current() *ssh.Conn { return c.Conn }
+func (c *sshBase) currentConn() *ssh.Conn { return c.Conn }
 func (c *sshBase) Destination() steps.Destination {
-	return steps.Destination{Host: c.host, Args: c.flags.Args(), Sudo: c.sudo}
+	return steps.Destination{Host: c.host, SSHArgs: c.flags.Args(), Sudo: c.sudo}
 }
 
 func (c *sshBase) OpenAgent(ctx context.Context, dirs agentpath.Dirs) (steps.Agent, error) {
@@ -86,17 +86,17 @@ func (c *ownedSSH) becomeRootIfNeeded(ctx context.Context) error {
 	}
 	err := c.BecomeRoot(ctx, nil)
 	if fault.CodeOf(err) == wire.CodeSudoPassword {
-		return c.env.SudoWithPassword(ctx, c.Conn)
+		return c.env.BecomeRootWithPassword(ctx, c.Conn)
 	}
 	return err
 }
 
-// markSudo tells the agent that people come through sudo. See agentpath.SudoAccessMarkerFile.
-func markSudo(ctx context.Context, inst *steps.Installation) error {
+// writeSudoMarker tells the agent that people come through sudo. See agentpath.SudoAccessMarkerFile.
+func writeSudoMarker(ctx context.Context, inst *steps.Installation) error {
 	if !inst.Conn.Destination().Sudo {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.SudoAccessMarkerFile), []byte("\n"), 0o600, false)
+	_, err := inst.RemoteShell.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.SudoAccessMarkerFile), []byte("\n"), 0o600, false)
 	return err
 }
 
@@ -188,5 +188,5 @@ func (c *borrowedSSH) SendArchive(ctx context.Context, data string, art *artifac
 		return "", err
 	}
 	defer done()
-	return c.upload(ctx, steps.ArchivePath(data, art), f, art.Manifest.Archive.Size)
+	return c.upload(ctx, steps.IncomingArchivePath(data, art), f, art.Manifest.Archive.Size)
 }

@@ -10,10 +10,10 @@ import (
 // ConnectAndVerifyHost takes the first two steps of an install, and returns the connection, which the caller must close. It uses only the
 // options Host, SSH, Sudo and Confirm.
 func (e *Env) ConnectAndVerifyHost(ctx context.Context, o Options) (*ssh.Conn, error) {
-	p := e.NewProgress(o.Host)
-	conn := e.newOwnedSSH(o.Host, o.SSH)
+	p := e.NewStepRunner(o.Host)
+	conn := e.newOwnedSSH(o.Host, o.SSHFlags)
 	conn.sudo = o.Sudo
-	contact := firstContact{conn, o.Confirm, p.Result}
+	contact := firstContact{conn, o.HostKeyConfirmation, p.Result}
 	err := p.RunSteps(ctx, []steps.NamedStep{{Name: "connect", Do: contact.connect}, {Name: "host-key", Do: contact.confirmHostKey}})
 	if err != nil {
 		conn.close()

@@ -24,7 +24,7 @@ func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, strin
 	if err := op.conn.StartSudoGateway(ctx, op.inst.Dirs); err != nil { // sudo must not log the secrets
 		return false, "", err
 	}
-	if err := markSudo(ctx, op.inst); err != nil {
+	if err := writeSudoMarker(ctx, op.inst); err != nil {
 		return false, "", err
 	}
 
@@ -34,13 +34,13 @@ func (op *installer) deliverCredentialAndProxy(ctx context.Context) (bool, strin
 	}
 
 	args, in := op.opts.Proxy.AgentdArgs()
-	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
+	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.targetVersionID}, args...), Body: `
 data=$1 version=$2
 shift 2
 export ` + proxy.InstallingEnvVar + `=1
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 
-	res, err := op.inst.Remote.RunScript(ctx, withSecret(script, in))
+	res, err := op.inst.RemoteShell.RunScript(ctx, withSecretStdin(script, in))
 	switch {
 	case err != nil:
 		return false, "", err
@@ -49,7 +49,7 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 	case in == nil: // no proxy was requested, so ignore the failure; older agents lack this command
 		return skipped, note, nil
 	case res.ExitCode == fault.Usage:
-		return false, "", tooold.Agent(op.inst.Machine, "to store a proxy")
+		return false, "", tooold.Agent(op.inst.MachineID, "to store a proxy")
 	}
 
 	return false, "", steps.AgentdError(res)
@@ -69,19 +69,19 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 
 	note = strings.Trim(note+"; "+more, "; ")
 	if op.newCredential.Empty() {
-		repaired, err := op.updatePlaneAddress(ctx)
+		repaired, err := op.repairPlaneAddress(ctx)
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
 
-	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.Machine,
+	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.MachineID,
 		Generation: op.admission.Generation, Secret: op.newCredential.Reveal(),
-		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admission.Gate})
+		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM}, Gate: op.admission.Gate})
 	if err != nil {
 		return false, "", err
 	}
 
-	_, err = op.inst.Remote.RunForOutput(ctx, false, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.ReplacePlane)},
+	_, err = op.inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{
+		Args:      []string{op.inst.Dirs.Data, op.targetVersionID, fmt.Sprint(op.opts.ReplacePlane)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
@@ -96,16 +96,16 @@ func (op *installer) deliverCredential(ctx context.Context) (bool, string, error
 	return false, note, nil
 }
 
-// updatePlaneAddress gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
+// repairPlaneAddress gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
 // note if the machine has changed them.
-func (op *installer) updatePlaneAddress(ctx context.Context) (note string, err error) {
-	doc, err := json.Marshal(wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM})
+func (op *installer) repairPlaneAddress(ctx context.Context) (note string, err error) {
+	doc, err := json.Marshal(wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.PlaneRootsPEM})
 	if err != nil {
 		return "", err
 	}
 
-	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{
-		Args:      []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{
+		Args:      []string{op.inst.Dirs.Data, op.targetVersionID},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential repoint --data "$1"`,
@@ -127,8 +127,8 @@ func (op *installer) updatePlaneAddress(ctx context.Context) (note string, err e
 // settings. The agent works without these settings, so a failure on the machine produces a note instead of an
 // error.
 func (op *installer) saveLoginEnvironment(ctx context.Context) (note string, err error) {
-	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{
-		Args: []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{
+		Args: []string{op.inst.Dirs.Data, op.targetVersionID},
 		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,
 	})
 	if err != nil || ssh.AgentdLoginError(res) == nil {
@@ -137,9 +137,9 @@ func (op *installer) saveLoginEnvironment(ctx context.Context) (note string, err
 	return "cannot save the environment variables of this SSH login, so orders will not get them: " + ssh.AgentdLoginError(res).Error(), nil
 }
 
-// withSecret passes a secret to a script on standard input, so that it does not appear in the process
+// withSecretStdin passes a secret to a script on standard input, so that it does not appear in the process
 // list.
-func withSecret(s hostshell.Script, in []byte) hostshell.Script {
+func withSecretStdin(s hostshell.Script, in []byte) hostshell.Script {
 	if len(in) > 0 {
 		s.Stdin, s.StdinSize = bytes.NewReader(in), int64(len(in))
 	}

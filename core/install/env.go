@@ -31,42 +31,42 @@ type EnrollingPlane interface {
 
 // Env holds the package's dependencies.
 type Env struct {
-	steps.Setup
+	steps.Deps
 
 	Plane Plane
 	// Whoami asks the plane who is logged in. Only Uninstall needs it.
 	Whoami func(ctx context.Context) (wire.Whoami, error)
-	// Links and RootsPEM describe the plane that the person is logged in to.
-	Links    LinkStore
-	RootsPEM string
-	// PersonKey is the person's login key in authorized_keys format. It may be empty.
-	PersonKey string
+	// Links and PlaneRootsPEM describe the plane that the person is logged in to.
+	Links         LinkStore
+	PlaneRootsPEM string
+	// LoginPublicKey is the person's login key in authorized_keys format. It may be empty.
+	LoginPublicKey string
 	// TeamList returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
 	TeamList func() (*signerfile.TeamList, error)
-	// CheckTeamList returns an error if that list is too old to give to a machine. It can be nil.
-	CheckTeamList func(context.Context) error
+	// CheckTeamListFresh returns an error if that list is too old to give to a machine. It can be nil.
+	CheckTeamListFresh func(context.Context) error
 
 	ssh.Connector
-	// SudoWithPassword calls BecomeRoot with the person's password.
-	SudoWithPassword func(ctx context.Context, c *ssh.Conn) error
-	// ExplainSudo prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
-	ExplainSudo func(line string)
+	// BecomeRootWithPassword calls BecomeRoot with the person's password.
+	BecomeRootWithPassword func(ctx context.Context, c *ssh.Conn) error
+	// PrintSudoNotice prints a line about a sudo prompt that the user has not asked for. If it is nil, there is no such prompt.
+	PrintSudoNotice func(line string)
 
-	Artifacts *addplugins.Composer
-	// PluginLosses has the plugins that Update removes, or may downgrade.
-	PluginLosses artifact.AllowedLosses
+	ArtifactComposer *addplugins.Composer
+	// AllowedPluginLosses has the plugins that Update removes, or may downgrade.
+	AllowedPluginLosses artifact.AllowedPluginLosses
 
 	// OpenAgent connects to agentd on a machine.
 	OpenAgent OpenAgent
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
-	// RemoveKeys makes an uninstall remove the colleagues' keys from authorized_keys.
-	RemoveKeys bool
+	// RemoveColleagueKeys makes an uninstall remove the colleagues' keys from authorized_keys.
+	RemoveColleagueKeys bool
 
-	// Confirm prints the given lines, the last of which is a yes/no question, and returns the person's answer.
+	// ConfirmPlaneMove prints the given lines, the last of which is a yes/no question, and returns the person's answer.
 	// If Confirm is nil, Options.ReplacePlane takes effect without confirmation.
-	Confirm func(ctx context.Context, lines ...string) (bool, error)
+	ConfirmPlaneMove func(ctx context.Context, lines ...string) (bool, error)
 
 	// OnUploadProgress is called with the progress of an upload, in bytes.
 	OnUploadProgress func(sent, size int64)
@@ -74,36 +74,36 @@ type Env struct {
 
 // Options are the options of one install.
 type Options struct {
-	Host    string
-	SSH     sshconfig.Flags
-	Name    string
-	Labels  map[string]string
-	Scope   string // user | system | "" to choose automatically
-	Manager string // a plugin's name, or "auto"
-	Confirm ssh.HostKeyOptions
+	Host                string
+	SSHFlags            sshconfig.Flags
+	MachineName         string
+	Labels              map[string]string
+	Scope               string // user | system | "" to choose automatically
+	ServiceManager      string // a plugin's name, or "auto"
+	HostKeyConfirmation ssh.HostKeyOptions
 	// Sudo selects root's agent, which is reached from the login through sudo.
 	Sudo bool
-	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
+	// CallerRenamesAndLabels means that the caller will apply MachineName and Labels itself if the machine is already
 	// admitted.
-	CallerRenames bool
+	CallerRenamesAndLabels bool
 	// FromInventory means that Labels has all the groups of the host.
 	FromInventory bool
-	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
-	// machine's current signers. If it is empty, newSigners chooses the default.
-	StatementSigners []wire.Signer
-	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
+	// ReplacementSigners lists the public keys that the machine should trust as signers. The list replaces the
+	// machine's current signers. If it is empty, defaultSignerList chooses the default.
+	ReplacementSigners []wire.Signer
+	// AgentListenAddr is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
 	// current setting.
-	Listen string
-	// Relays is "on" or "off", or "" to keep the current setting.
-	Relays string
+	AgentListenAddr string
+	// RelaySetting is "on" or "off", or "" to keep the current setting.
+	RelaySetting string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
 	// ReplacePlane allows moving a machine from another plane to this one.
 	ReplacePlane bool
-	// IgnoreMissing lets UninstallHost succeed if the host has no agent. It then skips the step "find".
-	IgnoreMissing bool
-	// OnlyID, if set, makes UninstallHost refuse the agent of any other machine.
-	OnlyID string
+	// IgnoreMissingAgent lets UninstallHost succeed if the host has no agent. It then skips the step "find".
+	IgnoreMissingAgent bool
+	// UninstallOnlyID, if set, makes UninstallHost refuse the agent of any other machine.
+	UninstallOnlyID string
 }
 
 // OpenAgent connects to agentd over an SSH connection.

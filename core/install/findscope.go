@@ -19,8 +19,8 @@ import (
 
 // foundInstallation describes an agentd installation that was found on the host.
 type foundInstallation struct {
-	scope   string
-	machine string // the machine ID in the credential file, or "" if there is no credential
+	scope     string
+	machineID string // the machine ID in the credential file, or "" if there is no credential
 }
 
 // locateScript prints SCOPE:MACHINE for each installation. $1 is the system-scope data directory, and $2 is
@@ -54,7 +54,7 @@ func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agen
 // preferAdmitted filters out installations without a credential, which are left over from failed installs. If
 // none has a credential, it returns the whole list.
 func preferAdmitted(all []foundInstallation) []foundInstallation {
-	admitted := slices.DeleteFunc(slices.Clone(all), func(in foundInstallation) bool { return in.machine == "" })
+	admitted := slices.DeleteFunc(slices.Clone(all), func(in foundInstallation) bool { return in.machineID == "" })
 	if len(admitted) > 0 {
 		return admitted
 	}
@@ -88,11 +88,11 @@ func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	for _, in := range all {
 		fit := 0
 		switch {
-		case in.machine == l.MachineID && in.scope == l.Scope:
+		case in.machineID == l.MachineID && in.scope == l.Scope:
 			fit = 3
-		case in.machine == l.MachineID:
+		case in.machineID == l.MachineID:
 			fit = 2
-		case in.machine == "" && (l.Scope == "" || in.scope == l.Scope):
+		case in.machineID == "" && (l.Scope == "" || in.scope == l.Scope):
 			fit = 1
 		}
 
@@ -104,8 +104,8 @@ func chooseScope(all []foundInstallation, l sshlink.Link) (string, error) {
 	if best == 0 {
 		what := "has no credential, so it is not machine " + l.MachineID // an unfinished installation in another scope (user or system)
 		for _, in := range all {
-			if in.machine != "" {
-				what = fmt.Sprintf("is machine %s, not %s", in.machine, l.MachineID)
+			if in.machineID != "" {
+				what = fmt.Sprintf("is machine %s, not %s", in.machineID, l.MachineID)
 			}
 		}
 		return "", fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination %s", what).

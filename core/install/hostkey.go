@@ -12,26 +12,26 @@ import (
 
 // firstContact has the steps "connect" and "host-key" of the operations that may meet a host for the first time.
 type firstContact struct {
-	conn    *ownedSSH
-	confirm ssh.HostKeyOptions
-	doc     *wire.Install
+	conn                *ownedSSH
+	hostKeyConfirmation ssh.HostKeyOptions
+	result              *wire.Install
 }
 
 func (c firstContact) connect(ctx context.Context) (bool, string, error) {
-	if err := c.conn.dial(ctx, &c.confirm); err != nil {
+	if err := c.conn.dial(ctx, &c.hostKeyConfirmation); err != nil {
 		return false, "", err
 	}
-	recordLogin(c.doc, c.conn.Conn)
+	recordLoginInResult(c.result, c.conn.Conn)
 	return false, c.conn.Config.String(), nil
 }
 
 func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) {
 	if c.conn.WasPinned {
-		c.doc.Matched.HostKey = true
+		c.result.Matched.HostKey = true
 		return true, "pinned", nil
 	}
 
-	by, err := c.conn.env.DecideHostKey(ctx, c.conn.SeenHostKey(), c.confirm)
+	by, err := c.conn.env.DecideHostKey(ctx, c.conn.SeenHostKey(), c.hostKeyConfirmation)
 	if err != nil {
 		return false, "", err
 	}
@@ -40,18 +40,18 @@ func (c firstContact) confirmHostKey(ctx context.Context) (bool, string, error) 
 		return false, "", err
 	}
 
-	c.doc.Matched.HostKey = true
+	c.result.Matched.HostKey = true
 	return false, "confirmed by " + by, c.conn.becomeRootIfNeeded(ctx)
 }
 
-// recordLogin notes in the result document that the account has logged in, and which key the host has shown.
-func recordLogin(doc *wire.Install, conn *ssh.Conn) {
-	doc.HostKey = keyDoc(conn.SeenHostKey())
+// recordLoginInResult notes in the result document that the account has logged in, and which key the host has shown.
+func recordLoginInResult(doc *wire.Install, conn *ssh.Conn) {
+	doc.HostKey = hostKeyToWire(conn.SeenHostKey())
 	doc.Matched.Account = true
 }
 
-// keyDoc converts a host key and its supporting evidence, such as a known_hosts match, for --json output.
-func keyDoc(m hostkey.SeenKey) *wire.HostKey {
+// hostKeyToWire converts a host key and its supporting evidence, such as a known_hosts match, for --json output.
+func hostKeyToWire(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.UnwrapCertificate(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}
 	for _, e := range m.KnownHostsEvidence {
@@ -60,9 +60,9 @@ func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 	return d
 }
 
-// jumpDoc describes a jump host, its key and how the key was confirmed, for --json output.
-func jumpDoc(m hostkey.SeenKey, by string, err error) wire.JumpHost {
-	d := wire.JumpHost{Host: m.DisplayAddress, HostKey: keyDoc(m), ConfirmedBy: by}
+// jumpHostToWire describes a jump host, its key and how the key was confirmed, for --json output.
+func jumpHostToWire(m hostkey.SeenKey, by string, err error) wire.JumpHost {
+	d := wire.JumpHost{Host: m.DisplayAddress, HostKey: hostKeyToWire(m), ConfirmedBy: by}
 	switch {
 	case err != nil:
 		d.ConfirmedBy = ""

@@ -22,15 +22,15 @@ import (
 
 // installer is one install in progress. Each step reads what the steps before it have set.
 type installer struct {
-	env      *Env
-	opts     Options
-	progress *steps.Progress
-	conn     *ownedSSH
+	env    *Env
+	opts   Options
+	runner *steps.StepRunner
+	conn   *ownedSSH
 
 	// Set by "platform".
-	inst     *steps.Installation
-	artifact *artifact.Artifact
-	version  string // the version that agentd should run; the old one if the update is deferred (R4)
+	inst            *steps.Installation
+	artifact        *artifact.Artifact
+	targetVersionID string // the version that agentd should run; the old one if the update is deferred (R4)
 	// versionNote is the value of wire.InstallArtifact.Note.
 	versionNote string
 
@@ -40,27 +40,27 @@ type installer struct {
 	oldPlaneURL   string      // the old plane's URL if --replace moves the machine; otherwise ""
 
 	// Set by "verify".
-	needsTrial      bool   // the new version gets a trial run before it becomes current
-	rollbackVersion string // the version to roll back to, or ""
+	needsTrial        bool   // the new version gets a trial run before it becomes current
+	rollbackVersionID string // the version to roll back to, or ""
 }
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
 // the steps taken.
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	env := *e
-	p := env.NewProgress(o.Host)
+	p := env.NewStepRunner(o.Host)
 	env.OnJumpHostKey = func(m hostkey.SeenKey, by string, err error) {
-		p.Result.Jumps = append(p.Result.Jumps, jumpDoc(m, by, err))
+		p.Result.Jumps = append(p.Result.Jumps, jumpHostToWire(m, by, err))
 		if e.OnJumpHostKey != nil {
 			e.OnJumpHostKey(m, by, err)
 		}
 	}
 
-	op := &installer{env: &env, opts: o, progress: p, conn: env.newOwnedSSH(o.Host, o.SSH)}
+	op := &installer{env: &env, opts: o, runner: p, conn: env.newOwnedSSH(o.Host, o.SSHFlags)}
 	op.conn.sudo = o.Sudo
 	defer op.close()
 
-	contact := firstContact{op.conn, o.Confirm, p.Result}
+	contact := firstContact{op.conn, o.HostKeyConfirmation, p.Result}
 	for _, s := range []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
 		{Name: "host-key", Do: contact.confirmHostKey},
@@ -70,11 +70,11 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 		{Name: "verify", Do: op.unpackAndVerify},
 		{Name: "credential", Do: op.deliverCredentialAndProxy},
 		{Name: "service", Do: op.installService},
-		{Name: "first-check", Do: op.awaitFirstCheckIn},
+		{Name: "first-check", Do: op.awaitCheckInAndCommit},
 		{Name: "match", Do: op.verifyIdentityAndLink},
 	} {
 		if err := p.RunStep(ctx, s.Name, s.Do); err != nil {
-			return p.Result, op.handleFailure(ctx, s.Name, err)
+			return p.Result, op.cleanUpAfterFailure(ctx, s.Name, err)
 		}
 	}
 
@@ -83,13 +83,13 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 
 func (op *installer) close() {
 	if op.inst != nil {
-		op.inst.StopManager()
+		op.inst.CloseManagerPlugin()
 	}
 	op.conn.close()
 }
 
-// handleFailure cleans up after a failed step, and returns the error of the install.
-func (op *installer) handleFailure(ctx context.Context, step string, err error) error {
+// cleanUpAfterFailure cleans up after a failed step, and returns the error of the install.
+func (op *installer) cleanUpAfterFailure(ctx context.Context, step string, err error) error {
 	var f *fault.Error
 	if !errors.As(err, &f) {
 		err = fmt.Errorf("%s: %w", step, err)
@@ -102,16 +102,16 @@ func (op *installer) handleFailure(ctx context.Context, step string, err error) 
 	// which does not indicate that the new version is broken.
 	started := step == "service" || step == "first-check"
 	if started && fault.Of(err).ExitStatus != fault.Refused {
-		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.rollbackVersion, To: op.artifact.ID}
+		change := steps.VersionChange{Runner: op.runner, Inst: op.inst, FallbackVersion: op.rollbackVersionID, TargetVersion: op.artifact.ID}
 		err = change.Undo(ctx, err)
 	}
 
-	return op.deleteNewRecord(ctx, op.withReturnHint(err))
+	return op.cleanUpFailedAdmission(ctx, op.withMoveBackHint(err))
 }
 
 func (op *installer) upload(ctx context.Context) (bool, string, error) {
-	skipped, detail, err := op.inst.Upload(ctx, op.artifact, op.progress.Result)
-	op.progress.Result.Artifact.Note = op.versionNote
+	skipped, detail, err := op.inst.UploadIfMissing(ctx, op.artifact, op.runner.Result)
+	op.runner.Result.Artifact.Note = op.versionNote
 	return skipped, cmp.Or(op.versionNote, detail), err
 }
 
@@ -119,8 +119,8 @@ func (op *installer) upload(ctx context.Context) (bool, string, error) {
 // (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
 func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) {
 	var err error
-	if op.progress.Result.Artifact.Sent {
-		err = op.inst.Unpack(ctx, op.artifact)
+	if op.runner.Result.Artifact.Sent {
+		err = op.inst.UnpackAndVerify(ctx, op.artifact)
 	} else if op.artifact.Signature != nil { // otherwise the list may have a colleague's key, which has signed this version
 		err = op.inst.StoreArtifactSigners(ctx, op.artifact) // repairs a damaged list
 	}
@@ -129,7 +129,7 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 	}
 
 	if op.inst.DiskState.CurrentVersion == op.artifact.ID {
-		return !op.progress.Result.Artifact.Sent, "", nil
+		return !op.runner.Result.Artifact.Sent, "", nil
 	}
 
 	if op.inst.DiskState.CurrentVersion != "" {
@@ -140,9 +140,9 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 		op.needsTrial = err == nil && !op.inst.DiskState.HasStopLatch
 	}
 
-	op.rollbackVersion = op.inst.DiskState.CurrentVersion
+	op.rollbackVersionID = op.inst.DiskState.CurrentVersion
 	if !op.needsTrial {
-		if err := op.inst.SetCurrent(ctx, op.artifact.ID); err != nil {
+		if err := op.inst.SetCurrentVersion(ctx, op.artifact.ID); err != nil {
 			return false, "", err
 		}
 	}
@@ -153,22 +153,22 @@ func (op *installer) unpackAndVerify(ctx context.Context) (bool, string, error) 
 // keepFormerVersion keeps the former version running, and returns a message that tells the
 // person why.
 func (op *installer) keepFormerVersion(why *fault.Error) string {
-	op.version = op.inst.DiskState.CurrentVersion
-	op.rollbackVersion = ""
+	op.targetVersionID = op.inst.DiskState.CurrentVersion
+	op.rollbackVersionID = ""
 	op.needsTrial = false
 	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.artifact.Manifest.Version)
 }
 
-// awaitFirstCheckIn waits until the plane has confirmed agentd's machine record.
-func (op *installer) awaitFirstCheckIn(ctx context.Context) (bool, string, error) {
+// awaitCheckInAndCommit waits until the plane has confirmed agentd's machine record.
+func (op *installer) awaitCheckInAndCommit(ctx context.Context) (bool, string, error) {
 	id, err := op.inst.AwaitCheckIn(ctx, time.Time{})
 	if err != nil {
 		return false, "", err
 	}
 
 	// Even without a trial, the check-in can come from the former version, if the guard has returned to it.
-	if op.needsTrial || op.rollbackVersion != "" {
-		if err := op.inst.CommitTrial(ctx, op.version); err != nil {
+	if op.needsTrial || op.rollbackVersionID != "" {
+		if err := op.inst.CommitTrial(ctx, op.targetVersionID); err != nil {
 			return false, "", err
 		}
 	}
@@ -176,22 +176,22 @@ func (op *installer) awaitFirstCheckIn(ctx context.Context) (bool, string, error
 	if op.needsTrial {
 		op.inst.SetSkippedVersion(ctx, "")
 	}
-	if op.rollbackVersion != "" {
+	if op.rollbackVersionID != "" {
 		op.inst.PruneVersions(ctx)
 	}
 
-	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.DescribeLogoutBlockers(ctx) + op.inst.DiskWarning(ctx), nil
+	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BackgroundBlockersNote(ctx) + op.inst.VolatileDiskNote(ctx), nil
 }
 
 // verifyIdentityAndLink verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
 // the plane's machine record must all belong to the same machine (R5).
 func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, error) {
-	id, err := op.inst.Identity(ctx)
+	id, err := op.inst.AgentIdentity(ctx)
 	if err != nil {
 		return false, "", err
 	}
 
-	row, err := awaitPresent(ctx, op.env.Plane, op.inst.Machine)
+	row, err := awaitPresent(ctx, op.env.Plane, op.inst.MachineID)
 	if err != nil {
 		return false, "", err
 	}
@@ -203,22 +203,22 @@ func (op *installer) verifyIdentityAndLink(ctx context.Context) (bool, string, e
 		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
 	}
 
-	op.progress.Result.Matched.PlaneRow = true
-	op.progress.Result.Machine = &row
-	if err := op.env.learnAudienceKey(id); err != nil {
+	op.runner.Result.Matched.PlaneRow = true
+	op.runner.Result.Machine = &row
+	if err := op.env.saveAudienceAndKey(id); err != nil {
 		return false, "", err
 	}
 
 	detail := row.Name
-	if note := op.opts.ignoredOptionsNote(row); note != "" && !op.opts.CallerRenames {
+	if note := op.opts.ignoredOptionsNote(row); note != "" && !op.opts.CallerRenamesAndLabels {
 		detail += "; " + note
 	}
 
-	if was, _, err := op.formerLink(); err == nil && was.Host != "" && was.Host != op.opts.Host {
+	if was, _, err := op.storedLink(); err == nil && was.Host != "" && was.Host != op.opts.Host {
 		detail += fmt.Sprintf("; the link now points to %s instead of %s", op.opts.Host, was.Host)
 	}
 
-	l := newLink(op.inst, row, op.version)
+	l := newLink(op.inst, row, op.targetVersionID)
 	l.Audience = id.OrderAudience
 	return false, detail, op.env.Links.Save(ctx, l)
 }
@@ -246,8 +246,8 @@ func awaitPresent(ctx context.Context, plane Plane, machine string) (wire.Machin
 // newly admitted machine. Later changes need `fleet rename` or `fleet label`.
 func (o Options) ignoredOptionsNote(row wire.Machine) string {
 	var notes, labels []string
-	if o.Name != "" && o.Name != row.Name {
-		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))
+	if o.MachineName != "" && o.MachineName != row.Name {
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.MachineName))
 	}
 
 	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {

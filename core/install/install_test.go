@@ -37,18 +37,18 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 // running version while sessions or workspaces are in use.
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
-		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
+		inst := new(steps.Deps).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), agentpath.ScopeUser, agentpath.Dirs{})
 		inst.DiskState.CurrentVersion = "old"
 		op := &installer{
-			progress: &steps.Progress{Result: &wire.Install{Artifact: &wire.InstallArtifact{}}},
-			inst:     inst,
-			artifact: &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
-			version:  "new",
+			runner:          &steps.StepRunner{Result: &wire.Install{Artifact: &wire.InstallArtifact{}}},
+			inst:            inst,
+			artifact:        &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
+			targetVersionID: "new",
 		}
 
 		skipped, detail, err := op.unpackAndVerify(t.Context())
-		if !skipped || err != nil || op.version != "old" || op.needsTrial || op.rollbackVersion != "" || !strings.Contains(detail, what) {
-			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.version)
+		if !skipped || err != nil || op.targetVersionID != "old" || op.needsTrial || op.rollbackVersionID != "" || !strings.Contains(detail, what) {
+			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.targetVersionID)
 		}
 	}
 }

@@ -12,21 +12,21 @@ import (
 // lingerTimeout is shorter than the step's timeout, so that an unanswered prompt does not fail the install.
 const lingerTimeout = 3 * time.Minute
 
-// lingerAsRoot enables lingering through sudo, which may prompt for a password. It uses a second connection, because a
+// enableLingerAsRoot enables lingering through sudo, which may prompt for a password. It uses a second connection, because a
 // connection cannot return from sudo. A failure is not fatal: the install ends with the command to run instead.
-func (op *installer) lingerAsRoot(ctx context.Context) {
+func (op *installer) enableLingerAsRoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lingerTimeout)
 	defer cancel()
 
 	env := *op.env
 	prompted := false
-	env.SudoWithPassword = func(ctx context.Context, c *ssh.Conn) error {
+	env.BecomeRootWithPassword = func(ctx context.Context, c *ssh.Conn) error {
 		prompted = true
-		op.env.ExplainSudo("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
-		return op.env.SudoWithPassword(ctx, c)
+		op.env.PrintSudoNotice("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
+		return op.env.BecomeRootWithPassword(ctx, c)
 	}
 
-	root := env.newOwnedSSH(op.opts.Host, op.opts.SSH)
+	root := env.newOwnedSSH(op.opts.Host, op.opts.SSHFlags)
 	root.sudo = true
 	defer root.close()
 
@@ -39,7 +39,7 @@ func (op *installer) lingerAsRoot(ctx context.Context) {
 	switch {
 	case err == nil:
 	case prompted:
-		op.env.ExplainSudo("Cannot enable lingering: " + err.Error())
+		op.env.PrintSudoNotice("Cannot enable lingering: " + err.Error())
 	default:
 		op.env.Verbosef("cannot enable lingering through sudo: %v", err)
 	}

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/ssh/sshlink"
 )
 
-// Link verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is
-// stopped, Link checks the credential file instead, because `fleet start` cannot start the agent without a
+// VerifyAndLink verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is
+// stopped, VerifyAndLink checks the credential file instead, because `fleet start` cannot start the agent without a
 // link.
-func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags, sudo bool) (sshlink.Link, error) {
+func (e *Env) VerifyAndLink(ctx context.Context, machine, hostArg string, flags sshconfig.Flags, sudo bool) (sshlink.Link, error) {
 	row, err := e.Plane.Machine(ctx, machine)
 	if err != nil {
 		return sshlink.Link{}, err
@@ -24,7 +24,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		m.link = m.link.WithSudo()
 	}
 
-	disconnect, err := m.connectWith(ctx, flags, openToChange)
+	disconnect, err := m.connectWithFlags(ctx, flags, openToChange)
 	if err != nil {
 		return sshlink.Link{}, err
 	}
@@ -36,7 +36,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		_, err = m.verifyIdentity(ctx)
 	}
 	if err == nil {
-		err = markSudo(ctx, m.inst)
+		err = writeSudoMarker(ctx, m.inst)
 	}
 	if err != nil {
 		return sshlink.Link{}, err
@@ -49,7 +49,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 // newLink returns a link to an installation. `version` is the content hash of the installed version.
 func newLink(inst *steps.Installation, row wire.Machine, version string) sshlink.Link {
 	dest := inst.Conn.Destination()
-	l := sshlink.Link{MachineID: row.ID, MachineName: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
+	l := sshlink.Link{MachineID: row.ID, MachineName: row.Name, Host: dest.Host, SSHArgs: dest.SSHArgs, Account: inst.Facts.User,
 		DataDir: inst.Dirs.Data, RuntimeDir: inst.Dirs.Runtime, Scope: inst.Scope, ServiceManager: inst.ManagerName(), ArtifactHash: version,
 		LastResult: "ok", LastResultAt: wire.TimeTextOf(time.Now())}
 	if dest.Sudo {

@@ -18,22 +18,22 @@ import (
 // linkedMachine is the installation of a machine that has a link. All operations on such a machine begin with its steps
 // "connect" and "match".
 type linkedMachine struct {
-	env      *Env
-	link     sshlink.Link
-	progress *steps.Progress
-	inst     *steps.Installation // nil until the step "connect" has found it
+	env    *Env
+	link   sshlink.Link
+	runner *steps.StepRunner
+	inst   *steps.Installation // nil until the step "connect" has found it
 }
 
 // openFunc finds the installation on a connected host, and prepares it for an operation.
-type openFunc func(ctx context.Context, host *hostSearch) (*steps.Installation, error)
+type openFunc func(ctx context.Context, host *installationFinder) (*steps.Installation, error)
 
 // openToChange is the openFunc that locks the installation.
-func openToChange(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
+func openToChange(ctx context.Context, host *installationFinder) (*steps.Installation, error) {
 	inst, err := host.findExisting(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := inst.LockAndRead(ctx); err != nil {
+	if err := inst.LockAndLoad(ctx); err != nil {
 		return nil, err
 	}
 	inst.ResolveRuntimeDir()
@@ -41,12 +41,12 @@ func openToChange(ctx context.Context, host *hostSearch) (*steps.Installation, e
 }
 
 // openToRead is the openFunc that takes no lock, and so works even on a full disk.
-func openToRead(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
+func openToRead(ctx context.Context, host *installationFinder) (*steps.Installation, error) {
 	inst, err := host.findExisting(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := inst.Read(ctx); err != nil {
+	if err := inst.LoadRecordAndState(ctx); err != nil {
 		return nil, err
 	}
 	inst.ResolveRuntimeDir()
@@ -54,7 +54,7 @@ func openToRead(ctx context.Context, host *hostSearch) (*steps.Installation, err
 }
 
 func (e *Env) newLinkedMachine(l sshlink.Link) *linkedMachine {
-	return &linkedMachine{env: e, link: l, progress: e.NewProgress(l.Host)}
+	return &linkedMachine{env: e, link: l, runner: e.NewStepRunner(l.Host)}
 }
 
 // connect runs the step "connect" on a new connection to the link's destination. The host key must already be
@@ -64,14 +64,14 @@ func (m *linkedMachine) connect(ctx context.Context, open openFunc) (disconnect 
 	if err != nil {
 		return nil, err
 	}
-	return m.connectWith(ctx, flags, open)
+	return m.connectWithFlags(ctx, flags, open)
 }
 
-// connectWith is like connect, but with other ssh flags than those of the link.
-func (m *linkedMachine) connectWith(ctx context.Context, flags sshconfig.Flags, open openFunc) (disconnect func(), err error) {
+// connectWithFlags is like connect, but with other ssh flags than those of the link.
+func (m *linkedMachine) connectWithFlags(ctx context.Context, flags sshconfig.Flags, open openFunc) (disconnect func(), err error) {
 	conn := m.env.newOwnedSSH(m.link.Host, flags)
 	conn.sudo = m.link.UsesSudo()
-	err = m.progress.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) {
+	err = m.runner.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err
 		}
@@ -83,35 +83,35 @@ func (m *linkedMachine) connectWith(ctx context.Context, flags sshconfig.Flags, 
 	}
 
 	return func() {
-		m.inst.StopManager()
+		m.inst.CloseManagerPlugin()
 		conn.close()
 	}, nil
 }
 
-// connectOver is like connect, but uses the caller's connection and leaves it open.
-func (m *linkedMachine) connectOver(ctx context.Context, borrowed *ssh.Conn, open openFunc) (disconnect func(), err error) {
+// connectOverBorrowed is like connect, but uses the caller's connection and leaves it open.
+func (m *linkedMachine) connectOverBorrowed(ctx context.Context, borrowed *ssh.Conn, open openFunc) (disconnect func(), err error) {
 	conn := m.env.borrowSSH(borrowed, m.link.Host)
-	err = m.progress.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.findInstallation(ctx, conn, open) })
+	err = m.runner.RunStep(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.findInstallation(ctx, conn, open) })
 	if err != nil {
 		conn.unlock()
 		return nil, err
 	}
 	return func() {
-		m.inst.StopManager()
+		m.inst.CloseManagerPlugin()
 		conn.unlock()
 	}, nil
 }
 
 // findInstallation is the part of the step "connect" that follows the login.
 func (m *linkedMachine) findInstallation(ctx context.Context, conn sshConnection, open openFunc) (bool, string, error) {
-	login := conn.current()
-	recordLogin(m.progress.Result, login)
+	login := conn.currentConn()
+	recordLoginInResult(m.runner.Result, login)
 	if !login.WasPinned {
 		return false, "", ssh.UnconfirmedHostKeyError(login)
 	}
 
-	m.progress.Result.Matched.HostKey = true
-	host, err := m.env.newHostSearch(ctx, conn, m.link)
+	m.runner.Result.Matched.HostKey = true
+	host, err := m.env.newInstallationFinder(ctx, conn, m.link)
 	if err != nil {
 		return false, "", err
 	}
@@ -122,16 +122,16 @@ func (m *linkedMachine) findInstallation(ctx context.Context, conn sshConnection
 
 // verifyIdentity runs the step "match": agentd must confirm that it is the linked machine (R5). It returns agentd's identity.
 func (m *linkedMachine) verifyIdentity(ctx context.Context) (id wire.Identity, err error) {
-	err = m.progress.RunStep(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
-		if id, err = m.inst.Identity(ctx); err != nil {
+	err = m.runner.RunStep(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
+		if id, err = m.inst.AgentIdentity(ctx); err != nil {
 			return false, "", err
 		}
 		if err := agentclient.VerifyIdentity(id, m.link.MachineID, m.inst.Facts.UID); err != nil {
 			return false, "", err
 		}
-		m.inst.Machine = m.link.MachineID
-		m.progress.Result.Matched.PlaneRow = true
-		return false, m.link.MachineID, m.env.learnAudienceKey(id)
+		m.inst.MachineID = m.link.MachineID
+		m.runner.Result.Matched.PlaneRow = true
+		return false, m.link.MachineID, m.env.saveAudienceAndKey(id)
 	})
 
 	return id, err
@@ -160,8 +160,8 @@ func (m *linkedMachine) mayRepairWhileDown(ctx context.Context, err error) bool 
 // credential file, and that the file contains the linked machine's ID.
 func (m *linkedMachine) verifyIdentityOnDisk(ctx context.Context) error {
 	machine := m.link.MachineID
-	return m.progress.RunStep(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
-		b, err := m.inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
+	return m.runner.RunStep(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
+		b, err := m.inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
 [ -O "$1/credential" ] || exit 1
 ` + steps.PrintMachineIDCommand + ` "$1/credential" | head -n 1`})
 		if err != nil {
@@ -173,18 +173,18 @@ func (m *linkedMachine) verifyIdentityOnDisk(ctx context.Context) error {
 				"the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
 		}
 
-		m.inst.Machine = machine
+		m.inst.MachineID = machine
 		return false, machine, nil
 	})
 }
 
-// recordVersion stores in the link which version the machine runs.
-func (m *linkedMachine) recordVersion(ctx context.Context, id string) error {
+// saveVersionInLink stores in the link which version the machine runs.
+func (m *linkedMachine) saveVersionInLink(ctx context.Context, id string) error {
 	return m.env.Links.Update(ctx, m.link.MachineID, func(l *sshlink.Link) { l.ArtifactHash = id })
 }
 
-// learnAudienceKey saves, on the workstation, the audience and key that identify this machine in signed orders.
-func (e *Env) learnAudienceKey(id wire.Identity) error {
+// saveAudienceAndKey saves, on the workstation, the audience and key that identify this machine in signed orders.
+func (e *Env) saveAudienceAndKey(id wire.Identity) error {
 	err := e.Links.LearnAudienceKey(id.Row.Machine, id)
 	return err
 }

@@ -13,15 +13,15 @@ type LinkStore interface {
 	Save(context.Context, sshlink.Link) error
 	Update(ctx context.Context, machine string, change func(*sshlink.Link)) error
 
-	// LearnAudienceKey stores what orders for the machine need. ForgetKey removes its signing key, and Forget everything.
+	// LearnAudienceKey stores what orders for the machine need. ForgetSigningKey removes its signing key, and Forget everything.
 	LearnAudienceKey(machine string, id wire.Identity) error
-	ForgetKey(machine string) error
+	ForgetSigningKey(machine string) error
 	Forget(ctx context.Context, machines ...string) error
 
-	// NoteFirstLabels and NoteDeleted note a change for the team's directory.
-	NoteFirstLabels(machine string, labels map[string]string) error
-	NoteDeleted(machine string) error
+	// QueueFirstLabelsForTeam and QueueDeletionForTeam note a change for the team's directory.
+	QueueFirstLabelsForTeam(machine string, labels map[string]string) error
+	QueueDeletionForTeam(machine string) error
 
-	// OwnKeys returns the fingerprints of the person's keys.
-	OwnKeys() []string
+	// OwnKeyFingerprints returns the fingerprints of the person's keys.
+	OwnKeyFingerprints() []string
 }

@@ -64,12 +64,12 @@ func (l *countedLinks) LearnAudienceKey(string, wire.Identity) error {
 // installerOf returns an install of the machine m_1 for UID 1000.
 func installerOf(t *testing.T, conn steps.Connection) *installer {
 	env := &Env{Links: new(countedLinks), Plane: planeOfOne{row: wire.Machine{ID: "m_1", Presence: wire.Present}}}
-	env.Noticef = t.Logf
+	env.Progressf = t.Logf
 	env.OnStep = func(wire.Step) {}
 	inst := env.NewInstallation(conn, &hostshell.Facts{UID: 1000}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
-	inst.Machine = "m_1"
-	inst.Record = new(wire.ServiceRecord)
-	return &installer{env: env, inst: inst, progress: env.NewProgress("box"), conn: env.newOwnedSSH("box", sshconfig.Flags{})}
+	inst.MachineID = "m_1"
+	inst.ServiceRecord = new(wire.ServiceRecord)
+	return &installer{env: env, inst: inst, runner: env.NewStepRunner("box"), conn: env.newOwnedSSH("box", sshconfig.Flags{})}
 }
 
 func linkedOf(op *installer) *linkedMachine {
@@ -152,8 +152,8 @@ func TestWorkingCredentialIsReplacedOnlyOnRequest(t *testing.T) { // R6
 	} {
 		op := installerOf(t, toAgent{})
 		op.opts.ReplacePlane = c.replace
-		op.env.Confirm = func(context.Context, ...string) (bool, error) { return c.agrees, nil }
-		was := steps.Admission{Machine: "m_2", Plane: "https://other.example", CredentialWorked: c.proven}
+		op.env.ConfirmPlaneMove = func(context.Context, ...string) (bool, error) { return c.agrees, nil }
+		was := steps.Admission{MachineID: "m_2", PlaneURL: "https://other.example", CredentialWorked: c.proven}
 		if err := op.checkMayLeavePlane(t.Context(), was); fault.CodeOf(err) != c.want {
 			t.Errorf("%s: got %v, want code %q", name, err, c.want)
 		}

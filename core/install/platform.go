@@ -47,7 +47,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 				"use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password",
 				"--scope system requires root, but %s is not root on the machine", f.User)
 		}
-		return checkSystemDisk(f)
+		return checkSystemMountFlags(f)
 	}
 
 	what, where := "the home directory "+f.Home, f.Home
@@ -71,8 +71,8 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	return nil
 }
 
-// checkSpace returns an error if an artifact does not fit on the host.
-func checkSpace(f *hostshell.Facts) error {
+// checkDiskSpace returns an error if an artifact does not fit on the host.
+func checkDiskSpace(f *hostshell.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
 		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.ExistingBaseDir, f.FreeKiB>>10, minFreeKiB>>10).
@@ -87,23 +87,23 @@ func checkSpace(f *hostshell.Facts) error {
 // preparePlatform chooses the scope, the artifact and the service manager. It checks all preconditions before it creates
 // and locks the data directory, so that a refused install leaves nothing on the machine.
 func (op *installer) preparePlatform(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newHostSearch(ctx, op.conn, sshlink.Link{})
+	host, err := op.env.newInstallationFinder(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
 
-	all, err := listInstalled(ctx, op.conn.Conn, host.sites.DirsByScope)
+	all, err := listInstalled(ctx, op.conn.Conn, host.locations.DirsByScope)
 	if err != nil {
 		return false, "", err
 	}
 
-	if op.inst, err = op.chooseInstallation(ctx, host, all); err != nil {
+	if op.inst, err = op.chooseAndCheckScope(ctx, host, all); err != nil {
 		return false, "", err
 	}
 
 	var current steps.StoredVersion
 	if len(all) > 0 {
-		if current, err = op.inst.ReadCurrent(ctx); err != nil {
+		if current, err = op.inst.ReadCurrentVersion(ctx); err != nil {
 			return false, "", err
 		}
 	}
@@ -111,16 +111,16 @@ func (op *installer) preparePlatform(ctx context.Context) (bool, string, error) 
 	if err := op.chooseArtifact(ctx, current); err != nil {
 		return false, "", err
 	}
-	if err := op.chooseService(ctx); err != nil {
+	if err := op.chooseServiceManager(ctx); err != nil {
 		return false, "", err
 	}
-	if err := op.createAndLock(ctx); err != nil {
+	if err := op.createLockedDataDir(ctx); err != nil {
 		return false, "", err
 	}
 
 	inst := op.inst
 	if inst.DiskState.CurrentVersion != current.ID { // another install has changed the version before this one got the lock
-		if current, err = inst.ReadCurrent(ctx); err != nil {
+		if current, err = inst.ReadCurrentVersion(ctx); err != nil {
 			return false, "", err
 		}
 		if err := op.chooseArtifact(ctx, current); err != nil {
@@ -128,18 +128,18 @@ func (op *installer) preparePlatform(ctx context.Context) (bool, string, error) 
 		}
 	}
 
-	note, err := inst.RecordSharedHome(ctx, host.sites.OtherHosts)
-	if len(all) == 1 && all[0].scope != inst.Scope && host.sites.ConflictingHost == "" {
+	note, err := inst.RecordSharedHome(ctx, host.locations.OtherHostInstalls)
+	if len(all) == 1 && all[0].scope != inst.Scope && host.locations.ConflictingHost == "" {
 		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s",
-			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
+			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machineID))
 	}
 
 	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.Facts, inst.Scope, inst.ManagerName(), note), err
 }
 
-// chooseInstallation picks the scope, and checks that the host can have an installation there. `all` lists the
+// chooseAndCheckScope picks the scope, and checks that the host can have an installation there. `all` lists the
 // account's existing installations.
-func (op *installer) chooseInstallation(ctx context.Context, host *hostSearch, all []foundInstallation) (*steps.Installation, error) {
+func (op *installer) chooseAndCheckScope(ctx context.Context, host *installationFinder, all []foundInstallation) (*steps.Installation, error) {
 	scope := op.opts.Scope
 	if op.conn.UsesSudo() {
 		scope = agentpath.ScopeSystem
@@ -153,12 +153,12 @@ func (op *installer) chooseInstallation(ctx context.Context, host *hostSearch, a
 		scope = cmp.Or(existing, steps.DefaultScope(host.facts))
 	}
 
-	if err := steps.CheckSudo(ctx, op.conn, host.facts, scope); err != nil {
+	if err := steps.DetectSudoIfNeeded(ctx, op.conn, host.facts, scope); err != nil {
 		return nil, err
 	}
 
 	if scope == agentpath.ScopeSystem {
-		if err := measureSystemDisk(ctx, op.conn.Conn, host.facts); err != nil {
+		if err := loadSystemDiskFacts(ctx, op.conn.Conn, host.facts); err != nil {
 			return nil, err
 		}
 	}
@@ -167,7 +167,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *hostSearch, a
 		return nil, err
 	}
 
-	dirs, err := host.sites.DirsFor(scope)
+	dirs, err := host.locations.DirsFor(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -175,30 +175,30 @@ func (op *installer) chooseInstallation(ctx context.Context, host *hostSearch, a
 	return op.env.NewInstallation(op.conn, host.facts, scope, dirs), nil
 }
 
-// chooseService starts the service manager's plugin. For a new service, it checks that the files can be written.
-func (op *installer) chooseService(ctx context.Context) (err error) {
+// chooseServiceManager starts the service manager's plugin. For a new service, it checks that the files can be written.
+func (op *installer) chooseServiceManager(ctx context.Context) (err error) {
 	inst := op.inst
-	if inst.Record, err = inst.ReadRecord(ctx); err != nil {
+	if inst.ServiceRecord, err = inst.ReadServiceRecord(ctx); err != nil {
 		return err
 	}
 
-	if err := inst.ChooseManager(ctx, op.opts.Manager); err != nil {
+	if err := inst.ChooseAndLaunchManager(ctx, op.opts.ServiceManager); err != nil {
 		return err
 	}
-	if inst.Record != nil {
+	if inst.ServiceRecord != nil {
 		return nil
 	}
 
 	details := inst.AgentService().Spec.Details
-	if err := checkSystemFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details); err != nil {
+	if err := checkSystemServiceWritable(ctx, op.conn.Conn, inst.RemoteShell, inst.ManagerPlugin, inst.Dirs, details); err != nil {
 		return err
 	}
 
-	return checkServiceFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details)
+	return checkUserServiceWritable(ctx, op.conn.Conn, inst.RemoteShell, inst.ManagerPlugin, inst.Dirs, details)
 }
 
-// createAndLock creates the data directory, locks it and reads its state. It does not wait for the lock.
-func (op *installer) createAndLock(ctx context.Context) error {
+// createLockedDataDir creates the data directory, locks it and reads its state. It does not wait for the lock.
+func (op *installer) createLockedDataDir(ctx context.Context) error {
 	inst := op.inst
 	if err := inst.MakeDataDir(ctx); err != nil {
 		return err
@@ -209,22 +209,22 @@ func (op *installer) createAndLock(ctx context.Context) error {
 	}
 
 	// Another install may have changed the service record before this one got the lock.
-	record, err := inst.ReadRecord(ctx)
+	record, err := inst.ReadServiceRecord(ctx)
 	if err != nil {
 		return err
 	}
 
-	if !reflect.DeepEqual(record, inst.Record) {
-		inst.Record = record
-		inst.StopManager()
-		if err := inst.ChooseManager(ctx, op.opts.Manager); err != nil {
+	if !reflect.DeepEqual(record, inst.ServiceRecord) {
+		inst.ServiceRecord = record
+		inst.CloseManagerPlugin()
+		if err := inst.ChooseAndLaunchManager(ctx, op.opts.ServiceManager); err != nil {
 			return err
 		}
 	}
 
 	inst.ResolveRuntimeDir()
-	inst.Remote.ServiceManager = inst.ManagerName()
-	if err := inst.ReadState(ctx); err != nil {
+	inst.RemoteShell.ServiceManager = inst.ManagerName()
+	if err := inst.LoadOrInitState(ctx); err != nil {
 		return err
 	}
 

@@ -22,7 +22,7 @@ func (localShell) Run(ctx context.Context, s hostshell.Script) (*hostshell.Resul
 }
 
 // failingManager cannot register a service.
-type failingManager struct{ osservice.Manager }
+type failingManager struct{ osservice.ManagerPlugin }
 
 func (failingManager) Description() sdk.Description { return sdk.Description{Name: "failing"} }
 
@@ -33,9 +33,9 @@ func (failingManager) Detect(context.Context, sdk.Host) (sdk.Detection, error) {
 func TestServiceStepFlushesEvenIfItFails(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		inst := (&steps.Setup{}).NewInstallation(localShell{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: dir})
-		inst.Remote.Phase = sdk.PhaseChange
-		inst.Manager = failingManager{}
+		inst := (&steps.Deps{}).NewInstallation(localShell{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: dir})
+		inst.RemoteShell.Phase = sdk.PhaseChange
+		inst.ManagerPlugin = failingManager{}
 		if err := os.WriteFile(dir+"/unit", []byte("unit"), 0o600); err != nil {
 			t.Fatal(err)
 		}

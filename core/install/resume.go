@@ -42,7 +42,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 	}
 	defer done()
 
-	to := steps.ArchivePath(data, art)
+	to := steps.IncomingArchivePath(data, art)
 	size := art.Manifest.Archive.Size
 	holder, lockErr := c.RunForOutput(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
 
@@ -58,13 +58,13 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
 
-		c.env.Noticef("upload: connection lost; reconnecting")
-		if holder, err = c.reconnect(ctx, data, holder); err != nil {
+		c.env.Progressf("upload: connection lost; reconnecting")
+		if holder, err = c.reconnectAndRelock(ctx, data, holder); err != nil {
 			return "", fmt.Errorf("cannot resume the upload after the connection was lost: %w", err)
 		}
 
 		var kept int64
-		kept, err = c.completeUpload(ctx, to, f)
+		kept, err = c.uploadMissingBlocks(ctx, to, f)
 		stalls++
 		if kept > best {
 			best = kept
@@ -98,9 +98,9 @@ set -- "$1"
 ) || exit
 cat "$1/install.lock"`
 
-// reconnect replaces the SSH connection, and takes over the lock of the old one. `holder` is the expected content
+// reconnectAndRelock replaces the SSH connection, and takes over the lock of the old one. `holder` is the expected content
 // of the lock file, and the result is the new content.
-func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([]byte, error) {
+func (c *ownedSSH) reconnectAndRelock(ctx context.Context, data string, holder []byte) ([]byte, error) {
 	c.Close()
 	end := time.Now().Add(redialTimeout)
 	for {
@@ -133,9 +133,9 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 // dd's statistics, because printing them to a lost connection would make dd fail, and so remove the file.
 const fillGapScript = `said=$(dd of="$1" bs="$2" seek="$3" conv=notrunc 2>&1) || { rm -f "$1"; echo "$said" >&2; exit 1; }`
 
-// completeUpload sends what a partial upload lacks. It returns the number of bytes that were already there, even if
+// uploadMissingBlocks sends what a partial upload lacks. It returns the number of bytes that were already there, even if
 // it then fails to send the remaining bytes.
-func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
+func (c *ownedSSH) uploadMissingBlocks(ctx context.Context, partial string, f *io.SectionReader) (kept int64, err error) {
 	gaps, err := c.keepMatchingBlocks(ctx, partial, f)
 	if err != nil {
 		return 0, err
@@ -208,14 +208,14 @@ func (c *ownedSSH) keepMatchingBlocks(ctx context.Context, partial string, f *io
 		return nil, fmt.Errorf("the machine reports an invalid list of uploaded blocks: %.20q (expected %d blocks)", out, blocks)
 	}
 
-	return findGaps(marks, f.Size()), nil
+	return missingRanges(marks, f.Size()), nil
 }
 
 // missingRange is a range of bytes that a partial upload lacks. It begins at a block.
 type missingRange struct{ offset, length int64 }
 
-// findGaps returns the ranges of a file that the output of keepBlocksScript does not mark as kept.
-func findGaps(marks string, size int64) []missingRange {
+// missingRanges returns the ranges of a file that the output of keepBlocksScript does not mark as kept.
+func missingRanges(marks string, size int64) []missingRange {
 	var gaps []missingRange
 	for offset := int64(0); offset < size; offset += resumeBlock {
 		if block := int(offset / resumeBlock); block < len(marks) && marks[block] == '+' {

@@ -58,7 +58,7 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 				return string(out)
 			}
 
-			gaps := findGaps(run(keepBlocksScript, sums), int64(len(archive)))
+			gaps := missingRanges(run(keepBlocksScript, sums), int64(len(archive)))
 			if !slices.Equal(gaps, c.want) {
 				t.Fatalf("gaps %v, want %v", gaps, c.want)
 			}
@@ -101,7 +101,7 @@ func FuzzFindGaps(f *testing.F) {
 	f.Add("+\xff++", uint32(resumeBlock))
 	f.Fuzz(func(t *testing.T, marks string, size uint32) {
 		end := int64(-1)
-		for _, g := range findGaps(marks, int64(size)) {
+		for _, g := range missingRanges(marks, int64(size)) {
 			if g.offset <= end || g.offset%resumeBlock != 0 || g.length <= 0 || g.offset+g.length > int64(size) {
 				t.Fatalf("gap %v after %d, in %d bytes", g, end, size)
 			}

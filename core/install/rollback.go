@@ -13,14 +13,14 @@ import (
 // Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinkedMachine(l)
-	doc := m.progress.Result
+	doc := m.runner.Result
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
 		return doc, err
 	}
 	defer disconnect()
 
-	change := steps.VersionChange{Progress: m.progress, Inst: m.inst}
+	change := steps.VersionChange{Runner: m.runner, Inst: m.inst}
 	if _, err := m.verifyIdentity(ctx); err != nil {
 		if !m.mayRepairWhileDown(ctx, err) {
 			return doc, err
@@ -32,14 +32,14 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 		return doc, steps.AbortTrial(ctx, change)
 	}
 
-	id, err := steps.ReturnToPrevious(ctx, change)
+	id, err := steps.RollBackToPrevious(ctx, change)
 	if err != nil {
 		return doc, err
 	}
 
-	if err := e.Links.ForgetKey(l.MachineID); err != nil { // the next connection shows whether that version signs
+	if err := e.Links.ForgetSigningKey(l.MachineID); err != nil { // the next connection shows whether that version signs
 		return doc, err
 	}
 
-	return doc, m.recordVersion(ctx, id)
+	return doc, m.saveVersionInLink(ctx, id)
 }

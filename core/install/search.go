@@ -12,34 +12,34 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// hostSearch finds an account's installations on a host that is reached over SSH.
-type hostSearch struct {
-	env   *Env
-	conn  sshConnection
-	facts *hostshell.Facts
-	sites steps.Sites
-	link  sshlink.Link // the machine that is wanted; empty if any will do
+// installationFinder finds an account's installations on a host that is reached over SSH.
+type installationFinder struct {
+	env        *Env
+	conn       sshConnection
+	facts      *hostshell.Facts
+	locations  steps.InstallLocations
+	wantedLink sshlink.Link // the machine that is wanted; empty if any will do
 }
 
-// newHostSearch collects the facts about the host, and computes where its installations can be.
-func (e *Env) newHostSearch(ctx context.Context, conn sshConnection, link sshlink.Link) (*hostSearch, error) {
-	facts, err := conn.current().CollectFacts(ctx)
+// newInstallationFinder collects the facts about the host, and computes where its installations can be.
+func (e *Env) newInstallationFinder(ctx context.Context, conn sshConnection, link sshlink.Link) (*installationFinder, error) {
+	facts, err := conn.currentConn().CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &hostSearch{env: e, conn: conn, facts: facts, link: link}
-	linked, err := s.linkedDirs()
+	s := &installationFinder{env: e, conn: conn, facts: facts, wantedLink: link}
+	linked, err := s.linkedDataDirs()
 	if err != nil {
 		return nil, err
 	}
-	s.sites, err = findSites(ctx, conn.current(), facts, link.DataDir, linked...)
+	s.locations, err = findInstallLocations(ctx, conn.currentConn(), facts, link.DataDir, linked...)
 	return s, err
 }
 
-// linkedDirs returns the data directory of the wanted machine, or else those of all links to this SSH destination.
-func (s *hostSearch) linkedDirs() ([]string, error) {
-	if s.link.DataDir != "" || s.env.Links == nil {
-		return []string{s.link.DataDir}, nil
+// linkedDataDirs returns the data directory of the wanted machine, or else those of all links to this SSH destination.
+func (s *installationFinder) linkedDataDirs() ([]string, error) {
+	if s.wantedLink.DataDir != "" || s.env.Links == nil {
+		return []string{s.wantedLink.DataDir}, nil
 	}
 
 	links, err := s.env.Links.All()
@@ -61,25 +61,25 @@ func (s *hostSearch) linkedDirs() ([]string, error) {
 const codeNotInstalled = "not_installed"
 
 // findExisting returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
-func (s *hostSearch) findExisting(ctx context.Context, onlyScope string) (*steps.Installation, error) {
-	if s.conn.current().UsesSudo() {
+func (s *installationFinder) findExisting(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+	if s.conn.currentConn().UsesSudo() {
 		onlyScope = agentpath.ScopeSystem
 	}
 
-	scope, err := findScope(ctx, s.conn.current(), s.sites.DirsByScope, s.link, onlyScope)
+	scope, err := findScope(ctx, s.conn.currentConn(), s.locations.DirsByScope, s.wantedLink, onlyScope)
 	if err != nil {
 		return nil, err
 	}
 	if scope == "" {
-		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", s.conn.current().Config).
-			WithHint("%s", s.conn.Destination().Command("install"))
+		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", s.conn.currentConn().Config).
+			WithHint("%s", s.conn.Destination().FleetCommandLine("install"))
 	}
 
-	if err := steps.CheckSudo(ctx, s.conn, s.facts, scope); err != nil {
+	if err := steps.DetectSudoIfNeeded(ctx, s.conn, s.facts, scope); err != nil {
 		return nil, err
 	}
 
-	dirs, err := s.sites.DirsFor(scope)
+	dirs, err := s.locations.DirsFor(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -89,34 +89,34 @@ func (s *hostSearch) findExisting(ctx context.Context, onlyScope string) (*steps
 
 // findOrphanService looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
-func (s *hostSearch) findOrphanService(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+func (s *installationFinder) findOrphanService(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	for _, scope := range []string{agentpath.ScopeUser, agentpath.ScopeSystem} {
-		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
+		if cmp.Or(onlyScope, s.wantedLink.Scope, scope) != scope {
 			continue
 		}
 
-		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.sites.DirsByScope[scope])
-		record, err := inst.RecoverRecord(ctx)
+		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.locations.DirsByScope[scope])
+		record, err := inst.InferRecordFromFiles(ctx)
 		if err != nil {
 			return nil, err
 		}
 
 		if record != nil {
-			inst.UseRecord(record)
-			return inst, steps.CheckSudo(ctx, s.conn, s.facts, scope)
+			inst.SetServiceRecord(record)
+			return inst, steps.DetectSudoIfNeeded(ctx, s.conn, s.facts, scope)
 		}
 	}
 
 	return nil, nil
 }
 
-// findSites finds the account's installation directories without changing anything on the host. It recognizes
+// findInstallLocations finds the account's installation directories without changing anything on the host. It recognizes
 // an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
 // agentpath.Survey.DataDirOf). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
-func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
-	s := steps.Sites{DirsByScope: map[string]agentpath.Dirs{}}
-	host := steps.HostOf(f)
+func findInstallLocations(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.InstallLocations, error) {
+	s := steps.InstallLocations{DirsByScope: map[string]agentpath.Dirs{}}
+	host := steps.HostIdentityOf(f)
 	facts := agentpath.Facts{Scope: agentpath.ScopeUser, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
 		DataHome: f.EffectiveDataHome, OSMachineID: f.OSMachineID, HasRunUserDir: f.HasRunUserDir}
 	computed, err := agentpath.Resolve(facts)
@@ -124,7 +124,7 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 		return s, err
 	}
 
-	all, err := steps.Survey(ctx, c, f.Home, append([]string{computed.Data}, linked...)...)
+	all, err := steps.SurveyInstallations(ctx, c, f.Home, append([]string{computed.Data}, linked...)...)
 	if err != nil {
 		return s, err
 	}
@@ -136,7 +136,7 @@ func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, want
 	case all.HasDataDir(computed.Data):
 		facts.ExistingDataDir = computed.Data
 	case facts.ExistingDataDir == "":
-		s.OtherHosts = all
+		s.OtherHostInstalls = all
 	}
 
 	s.ConflictingHost = all.OtherHostRunning(host, facts.ExistingDataDir)

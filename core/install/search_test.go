@@ -25,7 +25,7 @@ func TestInstallationIsFoundAfterMachineIDChanges(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		sites, err := findSites(t.Context(), hostshell.Local{}, facts, "")
+		sites, err := findInstallLocations(t.Context(), hostshell.Local{}, facts, "")
 		if got := sites.DirsByScope[agentpath.ScopeUser].Data; err != nil || (got == data) != want {
 			t.Errorf("%s last ran the agent in %s: got %s, error %v", lastHost, data, got, err)
 		}

@@ -35,15 +35,15 @@ for d; do
   done
 done`
 
-// checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
+// checkUserServiceWritable returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
+func checkUserServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
 	}
 
-	spec := osservice.Spec(dirs, agentpath.ScopeUser, facts.User)
+	spec := osservice.AgentSpec(dirs, agentpath.ScopeUser, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
@@ -88,7 +88,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginH
 const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
 
 // testSELinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
-func (t *tester) testSELinux(ctx context.Context, conn *ssh.Conn, scope string) {
+func (t *hostTester) testSELinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	begin := time.Now()
 	r, err := conn.RunReadOnly(ctx, hostshell.Script{Body: selinuxScript})
 	if err != nil {
@@ -119,7 +119,7 @@ func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
 }
 
 // testFapolicyd only warns, because the account cannot read the rules, which may already allow the agent.
-func (t *tester) testFapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
+func (t *hostTester) testFapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
 	begin := time.Now()
 	if runsFapolicyd(ctx, conn) {
 		t.addStep("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.AllowDirHint(dirs.Data))

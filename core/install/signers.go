@@ -22,8 +22,8 @@ import (
 // installSigners writes the machine's lists of signer keys. The keys are sent over SSH, so that the plane cannot
 // influence them (R37). The returned note names the keys that were removed, or says why the lists were kept.
 func (op *installer) installSigners(ctx context.Context) (note string, err error) {
-	if len(op.opts.StatementSigners) > 0 {
-		return op.replaceSigners(ctx, op.opts.StatementSigners)
+	if len(op.opts.ReplacementSigners) > 0 {
+		return op.replaceSigners(ctx, op.opts.ReplacementSigners)
 	}
 
 	if op.env.TeamList != nil && !op.newCredential.Empty() {
@@ -31,20 +31,20 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 		if err != nil {
 			return "", err
 		}
-		return op.joinTeam(ctx, *list)
+		return op.installTeamSigners(ctx, *list)
 	}
 
-	if op.env.PersonKey == "" {
+	if op.env.LoginPublicKey == "" {
 		return "", nil
 	}
 
-	have, err := op.readSigners(ctx, agentpath.SignersFile)
+	have, err := op.readDataFile(ctx, agentpath.SignersFile)
 	if err != nil {
 		return "", err
 	}
 
 	admits := !op.newCredential.Empty()
-	keys, note := newSigners(have, op.env.PersonKey, admits)
+	keys, note := defaultSignerList(have, op.env.LoginPublicKey, admits)
 	if keys == nil {
 		return note, nil
 	}
@@ -63,10 +63,10 @@ func (op *installer) installSigners(ctx context.Context) (note string, err error
 	return note, op.writeSigners(ctx, keys, nil, nil)
 }
 
-// joinTeam gives a new machine the team's signers, and the person's key if the team does not know it.
-func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (note string, err error) {
+// installTeamSigners gives a new machine the team's signers, and the person's key if the team does not know it.
+func (op *installer) installTeamSigners(ctx context.Context, list signerfile.TeamList) (note string, err error) {
 	keys := slices.Clone(list.Keys)
-	own, _, _ := signerfile.Parse([]byte(op.env.PersonKey)) // without a login, there is no key
+	own, _, _ := signerfile.Parse([]byte(op.env.LoginPublicKey)) // without a login, there is no key
 	for _, key := range own {
 		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.RemovedKeys, key.Fingerprint) {
 			keys = append(keys, key)
@@ -79,7 +79,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 
 	list.TakeOver = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
-	res, err := op.inst.Remote.RunScript(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.RemoteShell.RunScript(ctx, withSecretStdin(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.targetVersionID},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
 	if err != nil || res.ExitCode == 0 || res.ExitCode == fault.Usage {
 		return note, err
@@ -95,7 +95,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 
 // hasAcceptedList reports whether the machine has accepted the list.
 func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamList) bool {
-	text, _ := op.readSigners(ctx, agentpath.TeamListNumberFile) // a file that cannot be read has no record
+	text, _ := op.readDataFile(ctx, agentpath.TeamListNumberFile) // a file that cannot be read has no record
 	var records map[string]signerfile.TeamRecord
 	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number
 }
@@ -103,7 +103,7 @@ func (op *installer) hasAcceptedList(ctx context.Context, list signerfile.TeamLi
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
-	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.PersonKey }) {
+	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.LoginPublicKey }) {
 		return "your key keeps its limits; to give it full access, use fleet signers add", nil
 	}
 	return "", op.writeSignerFile(ctx, agentpath.SignersFile, own)
@@ -130,7 +130,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	}
 
 	// This also makes a running agent report the change. An older agent lacks the command.
-	res, err := op.inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
+	res, err := op.inst.RemoteShell.RunScript(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.targetVersionID},
 		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
 	if err != nil {
 		return "", err
@@ -142,8 +142,8 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	return strings.Join(notes, "; "), nil
 }
 
-func (op *installer) readSigners(ctx context.Context, name string) ([]byte, error) {
-	text, _, err := op.inst.Remote.ReadFile(ctx, path.Join(op.inst.Dirs.Data, name), sdk.MaxRead) // 1 MiB, as for agentd
+func (op *installer) readDataFile(ctx context.Context, name string) ([]byte, error) {
+	text, _, err := op.inst.RemoteShell.ReadFile(ctx, path.Join(op.inst.Dirs.Data, name), sdk.MaxRead) // 1 MiB, as for agentd
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
@@ -154,7 +154,7 @@ func (op *installer) readSigners(ctx context.Context, name string) ([]byte, erro
 // able to replace.
 func (op *installer) listSigners(ctx context.Context, names ...string) (all []wire.Signer) {
 	for _, name := range names {
-		text, _ := op.readSigners(ctx, name)
+		text, _ := op.readDataFile(ctx, name)
 		keys, _, _ := signerfile.Parse(text)
 		for _, s := range keys {
 			s.OrdersOnly = s.OrdersOnly || name != agentpath.SignersFile
@@ -179,19 +179,19 @@ func (op *installer) writeSignerFile(ctx context.Context, name string, text []by
 	if len(text) == 0 {
 		text = []byte("\n")
 	}
-	if _, err := op.inst.Remote.WriteFile(ctx, path.Join(op.inst.Dirs.Data, name), text, 0o600, false); err != nil {
+	if _, err := op.inst.RemoteShell.WriteFile(ctx, path.Join(op.inst.Dirs.Data, name), text, 0o600, false); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return nil
 }
 
-// newSigners returns the machine's new signer list, or nil to keep the current list in `have`. `own` is the
+// defaultSignerList returns the machine's new signer list, or nil to keep the current list in `have`. `own` is the
 // public key of the person who runs the install.
 //
 // If this install admits the machine, the person becomes its owner. A list without the person's key must then
 // come from a former owner, and is replaced. If the machine is already admitted, the list is kept, because the
 // person may be repairing somebody else's machine.
-func newSigners(have []byte, own string, admits bool) (keys []byte, note string) {
+func defaultSignerList(have []byte, own string, admits bool) (keys []byte, note string) {
 	keys = []byte(own + "\n")
 	list, _, err := signerfile.Parse(have)
 	if err == nil && len(list) == 0 {

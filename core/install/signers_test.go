@@ -79,7 +79,7 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 	op := machineOnLoopback(t)
 	own, _ := authorized(t, 'a')
 	other, fingerprint := authorized(t, 'b')
-	op.env.PersonKey = own
+	op.env.LoginPublicKey = own
 	file := filepath.Join(op.inst.Dirs.Data, agentpath.SignersFile)
 	long := strings.Repeat(other+"\n", 1000) // 80 KB
 
@@ -136,7 +136,7 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	data := op.inst.Dirs.Data
 	err := os.WriteFile(filepath.Join(data, agentpath.OrderSignersFile), []byte(old), 0o600)
 	if err == nil {
-		op.opts.StatementSigners, _, err = signerfile.ParseStrict([]byte(own + "\n" + `command="id" ` + job))
+		op.opts.ReplacementSigners, _, err = signerfile.ParseStrict([]byte(own + "\n" + `command="id" ` + job))
 	}
 	if err != nil {
 		t.Fatal(err)

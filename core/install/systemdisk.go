@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// measureSystemDisk replaces the disk details in f, which describe the home directory, with those of the
+// loadSystemDiskFacts replaces the disk details in f, which describe the home directory, with those of the
 // system-scope data directory.
-func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
+func loadSystemDiskFacts(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
 	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.ScopeSystem, Account: f.User})
 	if err != nil {
 		return err
@@ -31,8 +31,8 @@ const execMount = `d=/var/lib/fleet-agent; mkdir -p $d && { grep -q "^$d " /etc/
 
 const ownAccountHint = "use --scope user, without --sudo, for an agent in your own account"
 
-// checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
-func checkSystemDisk(f *hostshell.Facts) error {
+// checkSystemMountFlags returns an error if the disk is mounted read-only or noexec. Call loadSystemDiskFacts first.
+func checkSystemMountFlags(f *hostshell.Facts) error {
 	hint := "mount a file system with the options rw and exec at /var/lib/fleet-agent"
 	if !f.BaseUnwritable {
 		hint += ", as root with:\n" + execMount
@@ -49,15 +49,15 @@ func checkSystemDisk(f *hostshell.Facts) error {
 	return nil
 }
 
-// checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
+// checkSystemServiceWritable returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.Manager, dirs agentpath.Dirs, details map[string]string) error {
+func checkSystemServiceWritable(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, m osservice.ManagerPlugin, dirs agentpath.Dirs, details map[string]string) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
 	}
 
-	spec := osservice.Spec(dirs, agentpath.ScopeSystem, facts.User)
+	spec := osservice.AgentSpec(dirs, agentpath.ScopeSystem, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {

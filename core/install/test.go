@@ -25,12 +25,12 @@ import (
 // ProbeRunner runs the person's probe plugins on a host. It returns the findings, keyed by probe name.
 type ProbeRunner func(ctx context.Context, h *hostshell.PluginHost) (map[string][]sdk.Finding, error)
 
-// Test checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
+// TestHost checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
 // confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
-func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.Test, error) {
+func (e *Env) TestHost(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions, scope string, probes ProbeRunner) (*wire.Test, error) {
 	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
 	own := *e
-	t := &tester{Env: &own, doc: doc, keyCheckStart: time.Now()}
+	t := &hostTester{Env: &own, result: doc, jumpKeyCheckStart: time.Now()}
 	own.OnJumpHostKey = t.recordJumpHost
 
 	conn, err := t.testConnect(ctx, hostArg, flags, by)
@@ -51,7 +51,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	}
 
 	h.Scope = sdk.Scope(scope)
-	sites, err := findSites(ctx, conn, facts, "")
+	sites, err := findInstallLocations(ctx, conn, facts, "")
 	if err != nil {
 		return doc, err
 	}
@@ -87,32 +87,32 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	return doc, nil
 }
 
-// tester collects the results of Env.Test, step by step.
-type tester struct {
+// hostTester collects the results of Env.TestHost, step by step.
+type hostTester struct {
 	*Env
-	doc           *wire.Test
-	account       string
-	keyCheckStart time.Time // start time of the next "jump-host-key" step
+	result            *wire.Test
+	account           string
+	jumpKeyCheckStart time.Time // start time of the next "jump-host-key" step
 }
 
-func (t *tester) addStep(name, status string, begin time.Time, detail, remedy string) {
+func (t *hostTester) addStep(name, status string, begin time.Time, detail, remedy string) {
 	s := wire.Step{Name: name, Status: status, MS: time.Since(begin).Milliseconds(), Detail: detail, Remedy: remedy}
-	t.doc.Steps = append(t.doc.Steps, s)
+	t.result.Steps = append(t.result.Steps, s)
 	t.OnStep(s)
 }
 
-func (t *tester) addFailedStep(name string, begin time.Time, err error) {
+func (t *hostTester) addFailedStep(name string, begin time.Time, err error) {
 	f := fault.Of(err)
 	t.addStep(name, wire.StepFailed, begin, f.Msg, f.Hint)
 }
 
 // recordJumpHost records a step for a jump host. An unconfirmed jump host key ends the test, because fleet must not log
 // in to such a host (R2).
-func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
-	begin := t.keyCheckStart
-	t.keyCheckStart = time.Now()
-	d := jumpDoc(m, by, err)
-	t.doc.Jumps = append(t.doc.Jumps, d)
+func (t *hostTester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
+	begin := t.jumpKeyCheckStart
+	t.jumpKeyCheckStart = time.Now()
+	d := jumpHostToWire(m, by, err)
+	t.result.Jumps = append(t.result.Jumps, d)
 
 	detail := m.DisplayAddress + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
 	if err == nil {
@@ -131,12 +131,12 @@ func (t *tester) recordJumpHost(m hostkey.SeenKey, by string, err error) {
 	t.addStep("jump-host-key", wire.StepFailed, begin, detail+"; "+f.Msg, f.Hint)
 }
 
-func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions) (*ssh.Conn, error) {
+func (t *hostTester) testConnect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.HostKeyOptions) (*ssh.Conn, error) {
 	begin := time.Now()
 	by.SkipPinning = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
-	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].ConfirmedBy == "" {
-		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
+	if n := len(t.result.Jumps); err != nil && n > 0 && t.result.Jumps[n-1].ConfirmedBy == "" {
+		t.addStep("connect", wire.StepFailed, begin, "not tried, because jump host "+t.result.Jumps[n-1].Host+" failed", "")
 		return nil, err
 	}
 	if err != nil {
@@ -145,8 +145,8 @@ func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfi
 	}
 
 	t.addStep("connect", wire.StepOK, begin, conn.Config.String(), "")
-	t.doc.HostKey, t.doc.Pinned = keyDoc(conn.SeenHostKey()), conn.WasPinned
-	detail := t.doc.HostKey.Type + " " + t.doc.HostKey.Fingerprint
+	t.result.HostKey, t.result.Pinned = hostKeyToWire(conn.SeenHostKey()), conn.WasPinned
+	detail := t.result.HostKey.Type + " " + t.result.HostKey.Fingerprint
 	if conn.WasPinned {
 		t.addStep("host-key", wire.StepOK, begin, detail+", pinned", "")
 		return conn, nil
@@ -170,11 +170,11 @@ func (t *tester) testConnect(ctx context.Context, hostArg string, flags sshconfi
 	}
 
 	t.addStep("host-key", wire.StepWarn, begin, detail+"; not confirmed yet", "compare the fingerprint with the one on the host, and then run "+
-		hostshell.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.doc.HostKey.Fingerprint})))
+		hostshell.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.result.HostKey.Fingerprint})))
 	return conn, nil
 }
 
-func (t *tester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
+func (t *hostTester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
 	asks := []hostshell.ExtraFact{hostshell.CheckGitVersion}
 	if scope == agentpath.ScopeSystem {
@@ -184,7 +184,7 @@ func (t *tester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string)
 	f, err := conn.CollectFacts(ctx, asks...)
 	if err == nil && (scope == agentpath.ScopeSystem || (scope == "" && f.UID == 0)) {
 		scope = agentpath.ScopeSystem
-		err = measureSystemDisk(ctx, conn, f)
+		err = loadSystemDiskFacts(ctx, conn, f)
 	}
 	if err != nil {
 		t.addFailedStep("platform", begin, err)
@@ -216,7 +216,7 @@ func (t *tester) testPlatform(ctx context.Context, conn *ssh.Conn, scope string)
 	return f, nil
 }
 
-func (t *tester) testSFTP(ctx context.Context, conn *ssh.Conn) {
+func (t *hostTester) testSFTP(ctx context.Context, conn *ssh.Conn) {
 	begin := time.Now()
 	err := conn.CheckSFTP(ctx)
 	f := fault.Of(err)
@@ -231,10 +231,10 @@ func (t *tester) testSFTP(ctx context.Context, conn *ssh.Conn) {
 	}
 }
 
-func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, facts *hostshell.Facts, dirs agentpath.Dirs) {
+func (t *hostTester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hostshell.PluginHost, facts *hostshell.Facts, dirs agentpath.Dirs) {
 	best, scope := 0, string(h.Scope)
-	var unwritable error // the result of checkServiceFiles for the best service manager
-	managers := t.Managers(facts.GOOS, facts.GOARCH)
+	var unwritable error // the result of checkUserServiceWritable for the best service manager
+	managers := t.ListManagers(facts.GOOS, facts.GOARCH)
 	why := managers.RefusedWithReasons
 
 	begin := time.Now()
@@ -257,9 +257,9 @@ func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hos
 			why = append(why, name+": "+osservice.UnusableReason(d, scope))
 		default:
 			if d.Score > best {
-				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs, d.Details)
+				best, unwritable = d.Score, checkUserServiceWritable(ctx, conn, h, m, dirs, d.Details)
 				if unwritable == nil {
-					unwritable = checkSystemFiles(ctx, conn, h, m, dirs, d.Details)
+					unwritable = checkSystemServiceWritable(ctx, conn, h, m, dirs, d.Details)
 				}
 			}
 			t.addStep("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
@@ -280,9 +280,9 @@ func (t *tester) testServiceManagers(ctx context.Context, conn *ssh.Conn, h *hos
 	}
 }
 
-func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshell.PluginHost) {
+func (t *hostTester) testLinger(ctx context.Context, m osservice.ManagerPlugin, h *hostshell.PluginHost) {
 	begin := time.Now()
-	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.Spec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
+	l, err := m.Linger(ctx, h.ForPlugin(m.Description()), osservice.AgentSpec(agentpath.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:
@@ -294,7 +294,7 @@ func (t *tester) testLinger(ctx context.Context, m osservice.Manager, h *hostshe
 	}
 }
 
-func (t *tester) runProbes(ctx context.Context, h *hostshell.PluginHost, run ProbeRunner) {
+func (t *hostTester) runProbes(ctx context.Context, h *hostshell.PluginHost, run ProbeRunner) {
 	begin := time.Now()
 	found, err := run(ctx, h)
 	if err != nil {
@@ -317,7 +317,7 @@ func (t *tester) runProbes(ctx context.Context, h *hostshell.PluginHost, run Pro
 	}
 }
 
-func (t *tester) testArtifact(ctx context.Context, h *hostshell.PluginHost, facts *hostshell.Facts) {
+func (t *hostTester) testArtifact(ctx context.Context, h *hostshell.PluginHost, facts *hostshell.Facts) {
 	begin := time.Now()
 	f, err := h.Facts(ctx)
 	if err != nil {
@@ -325,14 +325,14 @@ func (t *tester) testArtifact(ctx context.Context, h *hostshell.PluginHost, fact
 		return
 	}
 
-	a, err := t.Artifacts.Stock(f.OS, f.Arch)
+	a, err := t.ArtifactComposer.StockArtifact(f.OS, f.Arch)
 	if err != nil {
 		t.addFailedStep("artifact", begin, err)
 		return
 	}
 
 	detail := fmt.Sprintf("%s, %.1f MiB, signed by %s", a.Manifest.Version, float64(a.Manifest.Archive.Size)/(1<<20), a.SignedBy)
-	full := checkSpace(facts)
+	full := checkDiskSpace(facts)
 	if h.Phase == sdk.PhaseUnconfirmed {
 		if full != nil {
 			t.addFailedStep("artifact", begin, full)
@@ -342,7 +342,7 @@ func (t *tester) testArtifact(ctx context.Context, h *hostshell.PluginHost, fact
 		return
 	}
 
-	ok, err := steps.IsIntact(ctx, h, h.DataDir, a)
+	ok, err := steps.IsVersionIntact(ctx, h, h.DataDir, a)
 	switch {
 	case err != nil:
 		t.addFailedStep("artifact", begin, err)

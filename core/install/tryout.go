@@ -30,35 +30,35 @@ import (
 // directories and its unit have a unique name, and its agentd has no credential and
 // contacts nobody. Clean removes everything.
 type Tryout struct {
-	env      *Env
-	progress *steps.Progress
-	conn     *ownedSSH
-	inst     *steps.Installation
+	env    *Env
+	runner *steps.StepRunner
+	conn   *ownedSSH
+	inst   *steps.Installation
 
-	name string // has the form fleet-try-HEX
-	spec sdk.Spec
+	uniqueName  string // has the form fleet-try-HEX
+	serviceSpec sdk.Spec
 
 	scopeGiven bool // the person has chosen the scope
 
 	writtenFiles []sdk.File
-	createdDirs  []string // directories that Write had to create
+	createdDirs  []string // directories that WriteServiceFiles had to create
 }
 
-// Tryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
-// the machine until Prepare is called.
-func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
+// NewTryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
+// the machine until UploadAgent is called.
+func (e *Env) NewTryout(ctx context.Context, o Options) (*Tryout, error) {
 	var nonce [4]byte
 	rand.Read(nonce[:])
 	t := &Tryout{
-		env:      e,
-		progress: e.NewProgress(o.Host),
-		conn:     e.newOwnedSSH(o.Host, o.SSH),
-		name:     "fleet-try-" + hex.EncodeToString(nonce[:]),
+		env:        e,
+		runner:     e.NewStepRunner(o.Host),
+		conn:       e.newOwnedSSH(o.Host, o.SSHFlags),
+		uniqueName: "fleet-try-" + hex.EncodeToString(nonce[:]),
 	}
 
 	t.scopeGiven = o.Scope != ""
-	contact := firstContact{t.conn, o.Confirm, t.progress.Result}
-	err := t.progress.RunSteps(ctx, []steps.NamedStep{
+	contact := firstContact{t.conn, o.HostKeyConfirmation, t.runner.Result}
+	err := t.runner.RunSteps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
 		{Name: "host-key", Do: contact.confirmHostKey},
 		{Name: "platform", Do: func(ctx context.Context) (bool, string, error) { return t.preparePlatform(ctx, o.Scope) }},
@@ -75,7 +75,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 func (t *Tryout) Close() { t.conn.close() }
 
 // Host returns the remote host on which the plugin is tested.
-func (t *Tryout) Host() *hostshell.PluginHost { return t.inst.Remote }
+func (t *Tryout) Host() *hostshell.PluginHost { return t.inst.RemoteShell }
 
 func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, string, error) {
 	facts, err := t.conn.CollectFacts(ctx)
@@ -88,7 +88,7 @@ func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, strin
 	}
 
 	scope = cmp.Or(scope, steps.DefaultScope(facts))
-	if err := steps.CheckSudo(ctx, t.conn, facts, scope); err != nil {
+	if err := steps.DetectSudoIfNeeded(ctx, t.conn, facts, scope); err != nil {
 		return false, "", err
 	}
 
@@ -96,31 +96,31 @@ func (t *Tryout) preparePlatform(ctx context.Context, scope string) (bool, strin
 }
 
 func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope string) error {
-	sites, err := findSites(ctx, t.conn.Conn, facts, "")
+	sites, err := findInstallLocations(ctx, t.conn.Conn, facts, "")
 	if err != nil {
 		return err
 	}
 	t.inst = t.env.NewInstallation(t.conn, facts, scope, t.dirsFor(facts, scope))
-	t.inst.Remote.DataDir = sites.DirsByScope[scope].Data // a plugin sees the data directory of a real installation
+	t.inst.RemoteShell.DataDir = sites.DirsByScope[scope].Data // a plugin sees the data directory of a real installation
 	return nil
 }
 
 // ChooseScopeFor runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
 // scope, the test uses that. Call Host again afterwards.
-func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.Manager) error {
+func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.ManagerPlugin) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
-		h := t.inst.Remote.ForPlugin(m.Description())
+		h := t.inst.RemoteShell.ForPlugin(m.Description())
 		h.Phase = sdk.PhaseExamine
 		found, err := m.Detect(ctx, h) // the conformance checks report an error
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
 
-	return t.progress.RunStep(ctx, "scope", func(ctx context.Context) (bool, string, error) {
+	return t.runner.RunStep(ctx, "scope", func(ctx context.Context) (bool, string, error) {
 		if t.inst.Scope == agentpath.ScopeSystem || offers(ctx, sdk.ScopeUser) {
 			return false, t.inst.Scope, nil
 		}
 		// Until sudo was tried, the plugin is told that the account has no privilege.
-		if err := steps.CheckSudo(ctx, t.conn, t.inst.Facts, agentpath.ScopeSystem); err != nil {
+		if err := steps.DetectSudoIfNeeded(ctx, t.conn, t.inst.Facts, agentpath.ScopeSystem); err != nil {
 			return false, "", err
 		}
 		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
@@ -134,26 +134,26 @@ func (t *Tryout) ChooseScopeFor(ctx context.Context, m osservice.Manager) error 
 // socket's path is limited.
 func (t *Tryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
 	if scope == agentpath.ScopeSystem && f.GOOS == "darwin" { // a Mac has no /run
-		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
+		return agentpath.Dirs{Data: "/var/lib/" + t.uniqueName, Runtime: "/var/lib/" + t.uniqueName + "/" + t.uniqueName}
 	}
 	if scope == agentpath.ScopeSystem {
-		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
+		return agentpath.Dirs{Data: "/var/lib/" + t.uniqueName, Runtime: "/run/" + t.uniqueName}
 	}
-	d := agentpath.Dirs{Data: path.Join(f.Home, "."+t.name), Runtime: "/tmp/" + t.name}
+	d := agentpath.Dirs{Data: path.Join(f.Home, "."+t.uniqueName), Runtime: "/tmp/" + t.uniqueName}
 	if f.HasRunUserDir {
-		d.Runtime = "/run/user/" + strconv.Itoa(f.UID) + "/" + t.name
+		d.Runtime = "/run/user/" + strconv.Itoa(f.UID) + "/" + t.uniqueName
 	}
 	return d
 }
 
-// Prepare creates the directories, uploads agentd, and returns the service to test.
-func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
+// UploadAgent creates the directories, uploads agentd, and returns the service to test.
+func (t *Tryout) UploadAgent(ctx context.Context) (sdk.Spec, error) {
 	inst := t.inst
 	if err := checkPlatform(inst.Facts, inst.Scope); err != nil {
 		return sdk.Spec{}, err
 	}
 
-	art, err := t.env.Artifacts.Stock(inst.Facts.GOOS, inst.Facts.GOARCH)
+	art, err := t.env.ArtifactComposer.StockArtifact(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return sdk.Spec{}, err
 	}
@@ -168,27 +168,27 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 		}
 	}
 
-	err = t.progress.RunStep(ctx, "upload", func(ctx context.Context) (bool, string, error) {
+	err = t.runner.RunStep(ctx, "upload", func(ctx context.Context) (bool, string, error) {
 		how, err := inst.SendArchive(ctx, art)
 		if err != nil {
 			return false, "", err
 		}
-		if err := inst.Unpack(ctx, art); err != nil {
+		if err := inst.UnpackAndVerify(ctx, art); err != nil {
 			return false, "", err
 		}
-		return false, how, inst.SetCurrent(ctx, art.ID)
+		return false, how, inst.SetCurrentVersion(ctx, art.ID)
 	})
 	if err != nil {
 		return sdk.Spec{}, err
 	}
 
-	t.spec = osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
-	t.spec.Name = t.name
-	return t.spec, osservice.MakeLogDir(ctx, inst.Remote, t.spec)
+	t.serviceSpec = osservice.AgentSpec(inst.Dirs, inst.Scope, inst.Facts.User)
+	t.serviceSpec.Name = t.uniqueName
+	return t.serviceSpec, osservice.MakeLogDir(ctx, inst.RemoteShell, t.serviceSpec)
 }
 
-// Write installs the plugin's service files on the machine, and records them so that Clean can remove them.
-func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
+// WriteServiceFiles installs the plugin's service files on the machine, and records them so that Clean can remove them.
+func (t *Tryout) WriteServiceFiles(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
 		root := f.Owner == "root" && t.inst.Facts.UID != 0
 		b, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{f.Path},
@@ -202,7 +202,7 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 		}
 
 		t.writtenFiles = append(t.writtenFiles, f)
-		if _, err := t.inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
+		if _, err := t.inst.RemoteShell.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
 			return err
 		}
 	}
@@ -210,23 +210,23 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 	return nil
 }
 
-// Remove removes the files that the plugin rendered.
-func (t *Tryout) Remove(ctx context.Context, files []sdk.File) error {
+// RemoveServiceFiles removes the files that the plugin rendered.
+func (t *Tryout) RemoveServiceFiles(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
-		if err := t.inst.Remote.Remove(ctx, f.Owner == "root" && t.inst.Facts.UID != 0, f.Path); err != nil {
+		if err := t.inst.RemoteShell.Remove(ctx, f.Owner == "root" && t.inst.Facts.UID != 0, f.Path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// SetLatch creates or removes the latch, the file that keeps the agent stopped.
-func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
+// SetStopLatch creates or removes the latch, the file that keeps the agent stopped.
+func (t *Tryout) SetStopLatch(ctx context.Context, on bool) error {
 	body := `rm -f "$1"`
 	if on {
 		body = `umask 077; : > "$1"`
 	}
-	_, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{t.spec.Latch}, Body: body})
+	_, err := t.conn.RunForOutput(ctx, hostshell.Script{Args: []string{t.serviceSpec.Latch}, Body: body})
 	return err
 }
 
@@ -238,7 +238,7 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
 	defer cancel()
 
-	if err := t.Remove(ctx, t.writtenFiles); err != nil {
+	if err := t.RemoveServiceFiles(ctx, t.writtenFiles); err != nil {
 		return err
 	}
 
@@ -247,8 +247,8 @@ func (t *Tryout) Clean(ctx context.Context) error {
 
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
-	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.createdDirs...)
-	out, err := t.inst.Remote.RunForOutput(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
+	lines := append([]string{t.uniqueName, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.createdDirs...)
+	out, err := t.inst.RemoteShell.RunForOutput(ctx, t.inst.Scope == agentpath.ScopeSystem, hostshell.Script{
 		InlineStdin: []byte(strings.Join(lines, "\n") + "\n"),
 		Body: rmtree.RemoveTreeShellFunc + `
 read -r name
@@ -299,7 +299,7 @@ func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Contex
 		defer c.Close()
 		if !c.WasPinned {
 			return fault.New(fault.HostKey, "host_key_changed",
-				"the transport connected to a host with a different host key: %s", keyDoc(c.SeenHostKey()).Fingerprint)
+				"the transport connected to a host with a different host key: %s", hostKeyToWire(c.SeenHostKey()).Fingerprint)
 		}
 		conns[i] = c
 	}
@@ -307,7 +307,7 @@ func (t *Tryout) TestTransport(ctx context.Context, dial func(ctx context.Contex
 	var both errgroup.Group
 	for i, c := range conns {
 		both.Go(func() error {
-			word := fmt.Sprintf("%s-%d", t.name, i)
+			word := fmt.Sprintf("%s-%d", t.uniqueName, i)
 			b, err := c.RunForOutput(ctx, hostshell.Script{InlineStdin: []byte(word), Body: `cat`})
 			if err == nil && string(b) != word {
 				err = fmt.Errorf("the connection returned %q instead of %q", b, word)

@@ -15,7 +15,7 @@ import (
 // uninstaller is one uninstall of a linked machine in progress.
 type uninstaller struct {
 	*linkedMachine
-	orphanHost string // the SSH destination if only the service is left there; otherwise ""
+	orphanServiceHost string // the SSH destination if only the service is left there; otherwise ""
 }
 
 // Uninstall stops agentd, removes the service, deletes the machine record, removes the
@@ -23,7 +23,7 @@ type uninstaller struct {
 // the machine has workspaces or running sessions, unless AcceptLostWork is set.
 func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	op := &uninstaller{linkedMachine: e.newLinkedMachine(l)}
-	disconnect, err := op.connect(ctx, op.open)
+	disconnect, err := op.connect(ctx, op.openInstallation)
 	switch {
 	case steps.HasCode(err, codeNotInstalled), steps.HasCode(err, "row_mismatch"):
 		err = op.deleteOnlyRecord(ctx, err)
@@ -32,17 +32,17 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, err
 		err = op.removeAll(ctx)
 	}
 	if err != nil {
-		return op.progress.Result, err
+		return op.runner.Result, err
 	}
 
-	return op.progress.Result, e.Links.Forget(ctx, l.MachineID)
+	return op.runner.Result, e.Links.Forget(ctx, l.MachineID)
 }
 
-// open is the openFunc of an uninstall.
-func (op *uninstaller) open(ctx context.Context, host *hostSearch) (*steps.Installation, error) {
+// openInstallation is the openFunc of an uninstall.
+func (op *uninstaller) openInstallation(ctx context.Context, host *installationFinder) (*steps.Installation, error) {
 	inst, orphan, err := openToRemove(ctx, host, "")
 	if orphan {
-		op.orphanHost = host.conn.current().Config.String()
+		op.orphanServiceHost = host.conn.currentConn().Config.String()
 	}
 	return inst, err
 }
@@ -56,36 +56,36 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	if !op.env.AcceptLostWork {
 		name := printable.ShellCommand(cmp.Or(op.link.MachineName, op.link.MachineID))
 		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, name, "") }
-		if err := op.progress.RunRequired(ctx, "work", noWork); err != nil {
+		if err := op.runner.RunSimpleStep(ctx, "work", noWork); err != nil {
 			return err
 		}
 	}
 
 	unregister := func(ctx context.Context) (bool, string, error) {
-		return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
+		return op.inst.UnregisterWithFallback(ctx, op.env.AcceptLostWork)
 	}
-	if err := op.progress.RunStep(ctx, "service", unregister); err != nil {
+	if err := op.runner.RunStep(ctx, "service", unregister); err != nil {
 		return err
 	}
 
-	if err := op.progress.RunStep(ctx, "delete", op.deleteRecord); err != nil {
+	if err := op.runner.RunStep(ctx, "delete", op.deleteMachineRecord); err != nil {
 		if ctx.Err() != nil {
 			err = steps.AddHint(err, "to continue, run the same command again")
 		}
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
+	if err := op.env.reportOrRemoveKeys(ctx, op.runner, op.inst.RemoteShell, op.inst.Facts.Home, op.link.UninstallCommand()); err != nil {
 		return err
 	}
 
 	if !op.env.AcceptLostWork {
-		if err := op.inst.SaveKeptWork(ctx, op.progress); err != nil {
+		if err := op.inst.RescueUnsavedWork(ctx, op.runner); err != nil {
 			return err
 		}
 	}
 
-	return op.progress.RunStep(ctx, "files", op.inst.RemoveFiles)
+	return op.runner.RunStep(ctx, "files", op.inst.RemoveFiles)
 }
 
 // deleteOnlyRecord uninstalls a machine whose installation is not on the host. `missing` says why.
@@ -93,17 +93,17 @@ func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) erro
 	if err := op.checkMayDelete(ctx, missing); err != nil {
 		return err
 	}
-	if err := op.progress.RunStep(ctx, "delete", op.deleteRecord); err != nil {
+	if err := op.runner.RunStep(ctx, "delete", op.deleteMachineRecord); err != nil {
 		return err
 	}
-	return op.progress.RunStep(ctx, "files", func(context.Context) (bool, string, error) {
+	return op.runner.RunStep(ctx, "files", func(context.Context) (bool, string, error) {
 		return true, "only the machine record was deleted, because " + missing.Error(), nil
 	})
 }
 
-func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
+func (op *uninstaller) deleteMachineRecord(ctx context.Context) (bool, string, error) {
 	_, err := op.env.Plane.Delete(ctx, op.link.MachineID)
-	if steps.UnknownAtPlane(err) {
+	if steps.IsMachineUnknown(err) {
 		return true, "already deleted", nil
 	}
 	return false, op.link.MachineID, err
@@ -115,16 +115,16 @@ func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
 func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error {
 	row, err := op.env.Plane.Machine(ctx, op.link.MachineID)
 	switch {
-	case steps.UnknownAtPlane(err):
+	case steps.IsMachineUnknown(err):
 		return nil
 	case err != nil:
 		return err
-	case op.orphanHost != "" && IsAgentRunning(row):
+	case op.orphanServiceHost != "" && IsReportedRunning(row):
 		return fault.New(fault.Refused, "agent_elsewhere",
-			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanHost, row.Name).
+			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanServiceHost, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
 				command.Quote(op.link.UninstallCommand()...), row.ID)
-	case missing != nil && IsAgentRunning(row):
+	case missing != nil && IsReportedRunning(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
 			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
 	}
@@ -143,7 +143,7 @@ func (op *uninstaller) checkMayDelete(ctx context.Context, missing error) error 
 
 // openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,
 // `orphan` is true. A non-empty onlyScope restricts the search.
-func openToRemove(ctx context.Context, host *hostSearch, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
+func openToRemove(ctx context.Context, host *installationFinder, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
 	inst, err = host.findExisting(ctx, onlyScope)
 	if steps.HasCode(err, codeNotInstalled) {
 		service, orphanErr := host.findOrphanService(ctx, onlyScope)
@@ -155,7 +155,7 @@ func openToRemove(ctx context.Context, host *hostSearch, onlyScope string) (inst
 		return nil, false, err
 	}
 
-	if err := inst.LockAndReadToRemove(ctx); err != nil {
+	if err := inst.LockForRemoval(ctx); err != nil {
 		return nil, false, err
 	}
 

@@ -13,11 +13,11 @@ import (
 
 // hostUninstaller is one uninstall at an SSH destination in progress.
 type hostUninstaller struct {
-	env           *Env
-	conn          *ownedSSH
-	ignoreMissing bool
-	onlyID        string
-	scope         string // the only scope to search, or ""
+	env               *Env
+	conn              *ownedSSH
+	ignoreMissing     bool
+	requiredMachineID string
+	onlyScope         string // the only scope to search, or ""
 
 	// Set by "find".
 	facts            *hostshell.Facts
@@ -29,14 +29,14 @@ type hostUninstaller struct {
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
-// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Sudo, Confirm, Scope, OnlyID and IgnoreMissing.
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Sudo, Confirm, Scope, UninstallOnlyID and IgnoreMissingAgent.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
-	p := e.NewProgress(o.Host)
-	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing, onlyID: o.OnlyID}
+	p := e.NewStepRunner(o.Host)
+	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSHFlags), onlyScope: o.Scope, ignoreMissing: o.IgnoreMissingAgent, requiredMachineID: o.UninstallOnlyID}
 	op.conn.sudo = o.Sudo
 	defer op.close()
 
-	contact := firstContact{op.conn, o.Confirm, p.Result}
+	contact := firstContact{op.conn, o.HostKeyConfirmation, p.Result}
 	err := p.RunSteps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
 		{Name: "host-key", Do: contact.confirmHostKey},
@@ -47,7 +47,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	}
 
 	handleKeys := func() error {
-		again := sshlink.Link{MachineID: op.admission.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
+		again := sshlink.Link{MachineID: op.admission.MachineID, Host: o.Host, SSHArgs: o.SSHFlags.Args()}
 		if o.Sudo {
 			again = again.WithSudo()
 		}
@@ -61,10 +61,10 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	err = p.RunSteps(ctx, []steps.NamedStep{
 		{Name: "work", Do: op.checkNoWork},
 		{Name: "service", Do: op.removeService},
-		{Name: "delete", Do: op.deleteRecord},
+		{Name: "delete", Do: op.deleteRecordAndLink},
 	})
 	if err == nil && !e.AcceptLostWork {
-		err = op.inst.SaveKeptWork(ctx, p)
+		err = op.inst.RescueUnsavedWork(ctx, p)
 	}
 	if err == nil {
 		err = p.RunStep(ctx, "files", op.removeFiles)
@@ -78,19 +78,19 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 
 func (op *hostUninstaller) close() {
 	if op.inst != nil {
-		op.inst.StopManager()
+		op.inst.CloseManagerPlugin()
 	}
 	op.conn.close()
 }
 
 func (op *hostUninstaller) findInstallation(ctx context.Context) (bool, string, error) {
-	host, err := op.env.newHostSearch(ctx, op.conn, sshlink.Link{})
+	host, err := op.env.newInstallationFinder(ctx, op.conn, sshlink.Link{})
 	if err != nil {
 		return false, "", err
 	}
 
 	op.facts = host.facts
-	op.inst, _, err = openToRemove(ctx, host, op.scope)
+	op.inst, _, err = openToRemove(ctx, host, op.onlyScope)
 	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
 		return true, "no agent is installed", nil
 	}
@@ -101,8 +101,8 @@ func (op *hostUninstaller) findInstallation(ctx context.Context) (bool, string, 
 	if op.admission, err = op.inst.ReadAdmission(ctx); err != nil {
 		return false, "", err
 	}
-	if other := op.admission.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
-		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.onlyID)
+	if other := op.admission.MachineID; op.requiredMachineID != "" && other != "" && other != op.requiredMachineID {
+		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.requiredMachineID)
 	}
 
 	op.keepRecordReason = op.whyRecordStays(ctx, op.admission)
@@ -113,7 +113,7 @@ func (op *hostUninstaller) checkNoWork(ctx context.Context) (bool, string, error
 	if op.env.AcceptLostWork {
 		return true, "", nil
 	}
-	err := op.inst.RequireNoWork(ctx, op.admission.Machine, "")
+	err := op.inst.RequireNoWork(ctx, op.admission.MachineID, "")
 	if steps.HasCode(err, "work_left") {
 		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; to uninstall anyway, use --accept-lost-work", op.inst.Dirs.Data)
 	}
@@ -121,17 +121,17 @@ func (op *hostUninstaller) checkNoWork(ctx context.Context) (bool, string, error
 }
 
 func (op *hostUninstaller) removeService(ctx context.Context) (bool, string, error) {
-	return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
+	return op.inst.UnregisterWithFallback(ctx, op.env.AcceptLostWork)
 }
 
-func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
+func (op *hostUninstaller) deleteRecordAndLink(ctx context.Context) (bool, string, error) {
 	if op.keepRecordReason != "" {
 		return true, "no record was deleted: " + op.keepRecordReason, nil
 	}
 
-	machine := op.admission.Machine
+	machine := op.admission.MachineID
 	_, err := op.env.Plane.Delete(ctx, machine)
-	if err != nil && !steps.UnknownAtPlane(err) {
+	if err != nil && !steps.IsMachineUnknown(err) {
 		f := fault.Of(err)
 		op.deleteRecordErr = fault.New(f.ExitStatus, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
 			WithHint("fleet delete %s", machine)
@@ -154,36 +154,36 @@ func (op *hostUninstaller) removeFiles(ctx context.Context) (bool, string, error
 // Deleting needs care, because the machine ID comes only from the host's files, and the host may be a clone of
 // a machine that is still in use.
 func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admission) string {
-	if was.Machine == "" {
+	if was.MachineID == "" {
 		return "the agent has no credential"
 	}
 
-	later := "; if " + was.Plane + " still lists the machine, run: fleet delete " + was.Machine
+	later := "; if " + was.PlaneURL + " still lists the machine, run: fleet delete " + was.MachineID
 	if op.env.Plane == nil {
 		return "you are not logged in" + later
 	}
 
-	row, err := op.env.Plane.Machine(ctx, was.Machine)
+	row, err := op.env.Plane.Machine(ctx, was.MachineID)
 	switch {
-	case steps.UnknownAtPlane(err) && was.Plane == op.env.PlaneURL:
+	case steps.IsMachineUnknown(err) && was.PlaneURL == op.env.PlaneURL:
 		return ""
-	case steps.UnknownAtPlane(err):
+	case steps.IsMachineUnknown(err):
 		return "the machine belongs to another plane" + later
 	case err != nil:
 		return err.Error() + later
 	}
 
-	id, _, err := op.inst.CheckIdentity(ctx)
+	id, _, err := op.inst.IdentityOrWhyUnconfirmed(ctx)
 	checksIn := err == nil && id.Row != nil && id.Row.Fresh
-	if row.CloneSuspected || (IsAgentRunning(row) && !checksIn) {
-		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.Machine
+	if row.CloneSuspected || (IsReportedRunning(row) && !checksIn) {
+		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.MachineID
 	}
 
 	return ""
 }
 
-// IsAgentRunning reports whether the plane has heard from the machine recently, and the agent said that it was
+// IsReportedRunning reports whether the plane has heard from the machine recently, and the agent said that it was
 // running.
-func IsAgentRunning(m wire.Machine) bool {
+func IsReportedRunning(m wire.Machine) bool {
 	return m.Presence == wire.Present && m.Lifecycle.SaidState != nil && *m.Lifecycle.SaidState == wire.ReportedRunning
 }

@@ -21,14 +21,14 @@ const StepKeys = "keys"
 
 // reportOrRemoveKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
 // own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
-func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *hostshell.PluginHost, home string, again []string) error {
+func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.StepRunner, host *hostshell.PluginHost, home string, again []string) error {
 	file := path.Join(home, ".ssh/authorized_keys")
 	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
-	if err != nil && e.RemoveKeys && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && e.RemoveColleagueKeys && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	own := e.ownKeys()
+	own := e.ownKeyFingerprints()
 	rest, names := signerfile.WithoutTeamLogins(string(content), own)
 	if len(names) == 0 {
 		return nil
@@ -37,7 +37,7 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 	people := strings.Join(names, ", ")
 	return p.RunStep(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
 		switch {
-		case !e.RemoveKeys:
+		case !e.RemoveColleagueKeys:
 			line := printable.ShellCommand(append(again, "--ignore-missing", "--remove-keys")...)
 			return true, file + " still contains the keys of " + people + "; to remove them: " + line, nil
 		case truncated:
@@ -57,10 +57,10 @@ func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *h
 	})
 }
 
-// ownKeys returns the fingerprints of the caller's keys.
-func (e *Env) ownKeys() []string {
+// ownKeyFingerprints returns the fingerprints of the caller's keys.
+func (e *Env) ownKeyFingerprints() []string {
 	if e.Links == nil {
 		return nil
 	}
-	return e.Links.OwnKeys()
+	return e.Links.OwnKeyFingerprints()
 }

@@ -21,7 +21,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	m := e.newLinkedMachine(l)
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
-		return m.progress.Result, err
+		return m.runner.Result, err
 	}
 	defer disconnect()
 
@@ -29,35 +29,35 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 }
 
 func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Install, error) {
-	doc := m.progress.Result
-	update := steps.RequestedUpdate
+	doc := m.runner.Result
+	update := steps.NewRequestedUpdate
 	if _, err := m.verifyIdentity(ctx); err != nil {
-		if _, down := m.inst.Status(ctx); down == nil || !m.mayRepairWhileDown(ctx, err) {
+		if _, down := m.inst.AgentStatus(ctx); down == nil || !m.mayRepairWhileDown(ctx, err) {
 			return doc, err
 		}
-		update = steps.RepairingUpdate
+		update = steps.NewAgentDownUpdate
 	}
 
-	recipe, err := e.Artifacts.RecipeWithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.PluginLosses.Remove...)
+	recipe, err := e.ArtifactComposer.RecipeWithAllPlugins(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.AllowedPluginLosses.Remove...)
 	if err != nil {
 		return doc, err
 	}
 
-	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.PluginLosses); err != nil {
+	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.AllowedPluginLosses); err != nil {
 		return doc, err
 	}
 
-	art, err := artifactFor(ctx, m.inst, m.inst.DiskState.CurrentVersion, recipe)
+	art, err := signUnlessInstalled(ctx, m.inst, m.inst.DiskState.CurrentVersion, recipe)
 	if err != nil {
 		return doc, err
 	}
 
-	changed, err := update(m.progress, m.inst, art).Run(ctx)
+	changed, err := update(m.runner, m.inst, art).Run(ctx)
 	if err != nil {
-		return doc, m.inst.SuggestOverwrite(ctx, m.progress, err)
+		return doc, m.inst.WithOverwriteHint(ctx, m.runner, err)
 	}
 	if changed {
-		err = m.recordVersion(ctx, art.ID)
+		err = m.saveVersionInLink(ctx, art.ID)
 	}
 
 	return doc, err
@@ -66,16 +66,16 @@ func (e *Env) updateConnected(ctx context.Context, m *linkedMachine) (*wire.Inst
 // ErrNoNewerVersion means that there is no newer version for the machine.
 var ErrNoNewerVersion = errors.New("there is no newer version for the machine")
 
-// AutoUpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
+// AutoUpdateOverConn performs an automatic update over an existing connection, which it leaves open (R4). It installs
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
 // update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
-func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
+func (e *Env) AutoUpdateOverConn(ctx context.Context, conn *ssh.Conn, l sshlink.Link, runs string) (*wire.Install, error) {
 	facts, err := conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	art, err := e.Artifacts.Stock(facts.GOOS, facts.GOARCH)
+	art, err := e.ArtifactComposer.StockArtifact(facts.GOOS, facts.GOARCH)
 	if err != nil {
 		if fault.Of(err).Code == "no_artifact" { // the newer artifact is for another platform
 			err = ErrNoNewerVersion
@@ -84,13 +84,13 @@ func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link
 	}
 
 	m := e.newLinkedMachine(l)
-	doc := m.progress.Result
+	doc := m.runner.Result
 	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
 	if !artifact.Newer(art.Manifest.Version, runs) {
 		return doc, ErrNoNewerVersion
 	}
 
-	disconnect, err := m.connectOver(ctx, conn, openToChange)
+	disconnect, err := m.connectOverBorrowed(ctx, conn, openToChange)
 	if err != nil {
 		return doc, err
 	}
@@ -102,7 +102,7 @@ func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link
 	}
 
 	// Ask the agent for its version again, because another person may have updated the machine.
-	st, err := m.inst.Status(ctx)
+	st, err := m.inst.AgentStatus(ctx)
 	switch {
 	case err != nil:
 		return doc, err
@@ -121,16 +121,16 @@ func (e *Env) AutoUpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link
 	if err := refuseSkippedVersion(ctx, m.inst, l.MachineID, art); err != nil {
 		return doc, err
 	}
-	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {
+	if art, err = e.stockWithSamePlugins(ctx, m.inst); err != nil {
 		return doc, err
 	}
 
-	changed, err := steps.AutomaticUpdate(m.progress, m.inst, art).Run(ctx)
+	changed, err := steps.NewAutomaticUpdate(m.runner, m.inst, art).Run(ctx)
 	if !changed {
 		return doc, err
 	}
 
-	return doc, m.recordVersion(ctx, art.ID)
+	return doc, m.saveVersionInLink(ctx, art.ID)
 }
 
 // refuseSkippedVersion returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
@@ -138,23 +138,23 @@ func refuseSkippedVersion(ctx context.Context, inst *steps.Installation, machine
 	if inst.DiskState.SkippedVersion == "" {
 		return nil
 	}
-	skipped, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.DiskState.SkippedVersion))
-	if err != nil || (inst.DiskState.SkippedVersion != stock.ID && skipped.Version != stock.Manifest.Version) {
+	skipped, err := inst.ReadStoredVersion(ctx, artifact.VersionDir(inst.Dirs.Data, inst.DiskState.SkippedVersion))
+	if err != nil || (inst.DiskState.SkippedVersion != stock.ID && skipped.AgentVersion != stock.Manifest.Version) {
 		return err
 	}
 	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).
 		WithHint("to install it anyway, run: fleet update %s", machine)
 }
 
-// withSamePlugins returns the stock agent with exactly the plugins that the machine has.
-func (e *Env) withSamePlugins(ctx context.Context, inst *steps.Installation) (*artifact.Artifact, error) {
-	current, err := inst.ReadCurrent(ctx)
+// stockWithSamePlugins returns the stock agent with exactly the plugins that the machine has.
+func (e *Env) stockWithSamePlugins(ctx context.Context, inst *steps.Installation) (*artifact.Artifact, error) {
+	current, err := inst.ReadCurrentVersion(ctx)
 	if err != nil {
 		return nil, err
 	}
-	recipe, err := e.Artifacts.RecipeWithExactly(inst.Facts.GOOS, inst.Facts.GOARCH, current.Plugins)
+	recipe, err := e.ArtifactComposer.RecipeWithExactPlugins(inst.Facts.GOOS, inst.Facts.GOARCH, current.Plugins)
 	if err != nil {
 		return nil, err
 	}
-	return recipe.Signed()
+	return recipe.PackAndSign()
 }

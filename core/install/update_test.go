@@ -39,18 +39,18 @@ func stockOf(t *testing.T, host *hostshell.Facts, version string, plugins ...str
 		build.Files[name] = []byte(version)
 	}
 
-	id, err := build.Write(key)
+	id, err := build.PackSignAndWrite(key)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return &addplugins.Composer{StockDirs: []string{build.OutDir}, Signers: artifact.Signers{key.PublicKey()}, Catalog: new(plugin.Catalog)}, id
+	return &addplugins.Composer{StockDirs: []string{build.OutDir}, StockSigners: artifact.Signers{key.PublicKey()}, PluginCatalog: new(plugin.Catalog)}, id
 }
 
 func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 	tier.NeedLinux(t) // an artifact for macOS needs real programs
 	host := machineOnLoopback(t).inst
-	conn := host.Conn.(sshConnection).current()
+	conn := host.Conn.(sshConnection).currentConn()
 
 	stock, id := stockOf(t, host.Facts, "2.0.0")
 	for name, c := range map[string]struct {
@@ -68,7 +68,7 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		"rolled back":    {skipped: id, want: "rolled back"},
 		"damaged record": {skipped: "?", want: "must skip"},
 	} {
-		data := filepath.Join(t.TempDir(), "fleet-agent", steps.HostOf(host.Facts).OSMachineIDDigest)
+		data := filepath.Join(t.TempDir(), "fleet-agent", steps.HostIdentityOf(host.Facts).OSMachineIDDigest)
 		err := errors.Join(os.MkdirAll(data, 0o700), os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(id[:32]+"\n"), 0o600))
 		if err == nil && c.skipped != "" {
 			err = os.WriteFile(filepath.Join(data, agentpath.SkippedVersionFile), []byte(c.skipped), 0o600)
@@ -80,11 +80,11 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		agent := identified{id: wire.Identity{UID: host.Facts.UID, Row: &wire.IdentityRow{Machine: cmp.Or(c.machine, "m_1"), Fresh: !c.stale}}}
 		agent.status = wire.AgentStatus{Version: cmp.Or(c.runs, "1.0.0"), Forwards: 1}
 		env := installerOf(t, toAgent{}).env
-		env.Artifacts = stock
+		env.ArtifactComposer = stock
 		env.OpenAgent = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }
 		conn.WasPinned = !c.unpinned
 
-		_, err = env.AutoUpdateOver(t.Context(), conn, sshlink.Link{MachineID: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
+		_, err = env.AutoUpdateOverConn(t.Context(), conn, sshlink.Link{MachineID: "m_1", Scope: agentpath.ScopeUser, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}

@@ -20,7 +20,7 @@ func ReadSigners(c *command.Call, file string) ([]wire.Signer, error) {
 
 // ReadPublicKeys reads the public keys in the file that a flag or an argument names.
 func ReadPublicKeys(c *command.Call, flag, file string) ([]wire.Signer, error) {
-	text, err := artifact.ReadFile(file, 256<<10)
+	text, err := artifact.ReadFileLimited(file, 256<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}

@@ -85,7 +85,7 @@ func (c *Catalog) VendorBuildsFor(goos, goarch string) (builds []PlatformBuild, 
 func newerShadowed(found []Candidate, f Candidate) *Candidate {
 	for i, other := range found {
 		hidden := other.State == StateShadowed && other.Kind == f.Kind && other.Name == f.Name
-		if hidden && artifact.NewerPlugin(other.LockEntry.Description.Version, f.LockEntry.Description.Version) {
+		if hidden && artifact.IsNewerPluginVersion(other.LockEntry.Description.Version, f.LockEntry.Description.Version) {
 			return &found[i]
 		}
 	}

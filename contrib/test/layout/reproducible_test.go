@@ -164,9 +164,9 @@ func copyPackages(t *testing.T, from, to, program string) {
 func pack(t *testing.T, signer ssh.Signer, program []byte) map[string][]byte {
 	t.Helper()
 	dir := t.TempDir()
-	b := artifact.Build{OS: "linux", Arch: "amd64", Version: "1.0.0", OutDir: dir, Links: map[string]string{artifact.Probes: artifact.Plugins},
+	b := artifact.Build{OS: "linux", Arch: "amd64", Version: "1.0.0", OutDir: dir, Symlinks: map[string]string{artifact.Probes: artifact.Plugins},
 		Files: map[string][]byte{artifact.Agent: program, artifact.Shim: program, artifact.Plugins: program, artifact.Lock: []byte("{}")}}
-	if _, err := b.Write(signer); err != nil {
+	if _, err := b.PackSignAndWrite(signer); err != nil {
 		t.Fatal(err)
 	}
 

@@ -116,8 +116,8 @@ func (w *world) begin() {
 	w.build = installenv.Build{Version: programVersion, ArtifactSignerKey: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
 	unused := []byte("no device runs this")
 	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, OutDir: filepath.Join(w.dir, "artifacts"),
-		Links: map[string]string{artifact.Probes: artifact.Plugins},
-		Files: map[string][]byte{artifact.Agent: unused, artifact.Shim: unused, artifact.Plugins: unused}}.Write(key)
+		Symlinks: map[string]string{artifact.Probes: artifact.Plugins},
+		Files:    map[string][]byte{artifact.Agent: unused, artifact.Shim: unused, artifact.Plugins: unused}}.PackSignAndWrite(key)
 	w.check(err)
 
 	dana := w.newPerson("dana", administrator)

@@ -16,7 +16,7 @@ import (
 func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown []string
-		in := &install.Env{Setup: steps.Setup{OnStep: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
+		in := &install.Env{Deps: steps.Deps{OnStep: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 
 		_, err := retryWhileDeferred(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {

@@ -22,7 +22,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
-	if p.opts.overwriteServiceFiles && artifact.Newer(step.to.Version, agent.Version) { // the installed agent runs the order, and may not know the flag
+	if p.opts.overwriteServiceFiles && artifact.Newer(step.to.AgentVersion, agent.Version) { // the installed agent runs the order, and may not know the flag
 		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
 			WithHint("run the update without --overwrite-service-files first")
 	}
@@ -85,7 +85,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 		return err
 	}
 
-	art, err := step.to.Signed()
+	art, err := step.to.PackAndSign()
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 	}
 
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"--signed-by", string(p.composer.Signers.WithLocalKey(art).Format())}
+	args := []string{"--signed-by", string(p.composer.StockSigners.WithLocalKey(art).Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
 	}
@@ -108,7 +108,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 	}
 
 	if reportsPlugins(agent) {
-		args = append(args, p.opts.allowedPluginLosses.Args()...)
+		args = append(args, p.opts.allowedPluginLosses.UpdateFlags()...)
 	}
 
 	args = append(args, filepath.Base(manifest))
@@ -135,7 +135,7 @@ func (p *updatePlan) addScriptAndArtifact(order *agentmaint.Order, agent wire.Ma
 // removing them. It is the argument for agentmaint.RequireKnownPluginsScript.
 func (p *updatePlan) keptOrRemovedPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
 	names := slices.DeleteFunc(slices.Clone(p.opts.allowedPluginLosses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
-	for _, plugin := range art.Plugins {
+	for _, plugin := range art.VendorPlugins {
 		names = append(names, plugin.Name)
 	}
 	return strings.Join(names, " ")
@@ -155,7 +155,7 @@ func (p *updatePlan) ensureArchivePath(art *artifact.Artifact) (string, error) {
 		return "", err
 	}
 
-	archive, err := addplugins.Save(art, cache)
+	archive, err := addplugins.SaveToCache(art, cache)
 	if err == nil {
 		p.archivePathByHash[art.ID] = archive
 	}

@@ -25,7 +25,9 @@ type versionChange struct {
 	to   addplugins.Recipe
 }
 
-func (s versionChange) downgrades() bool { return artifact.Newer(s.from.Version, s.to.Version) }
+func (s versionChange) downgrades() bool {
+	return artifact.Newer(s.from.AgentVersion, s.to.AgentVersion)
+}
 
 func (s versionChange) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
 
@@ -65,7 +67,7 @@ func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAge
 // mayHavePlugin reports whether an agent has the plugin, or does not report its plugins.
 func mayHavePlugin(agents map[string]wire.MachineAgent, plugin string) bool {
 	for _, agent := range agents {
-		if !reportsPlugins(agent) || artifact.ContentsOf(agent).HasPlugin(plugin) {
+		if !reportsPlugins(agent) || artifact.ReportedContents(agent).HasPlugin(plugin) {
 			return true
 		}
 	}
@@ -78,12 +80,12 @@ func (p *updatePlan) versionChangeFor(agent wire.MachineAgent) (versionChange, e
 		return versionChange{}, errNoPlatform
 	}
 
-	to, err := p.composer.RecipeWithAll(agent.OS, agent.Arch, p.opts.allowedPluginLosses.Remove...)
+	to, err := p.composer.RecipeWithAllPlugins(agent.OS, agent.Arch, p.opts.allowedPluginLosses.Remove...)
 	if err != nil {
 		return versionChange{}, err
 	}
 
-	from := artifact.ContentsOf(agent)
+	from := artifact.ReportedContents(agent)
 	if err := from.CheckPluginsKept(to.Contents, agent.ServiceManager, p.opts.allowedPluginLosses); err != nil {
 		return versionChange{}, err
 	}

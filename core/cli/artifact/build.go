@@ -80,12 +80,12 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 	}
 
 	if !opts.packsServer {
-		if build.Links, err = opts.addPluginLockFile(ctx, b, c, build.Files); err != nil {
+		if build.Symlinks, err = opts.addPluginLockFile(ctx, b, c, build.Files); err != nil {
 			return err
 		}
 	}
 
-	id, err := build.Write(signer)
+	id, err := build.PackSignAndWrite(signer)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 // readFiles returns the programs, the vendors' plugins and the notices by name.
 func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, error) {
 	var paths []string
-	for _, name := range kind.Programs() {
+	for _, name := range kind.RequiredPrograms() {
 		paths = append(paths, filepath.Join(opts.programsDir, name))
 	}
 
@@ -113,7 +113,7 @@ func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, erro
 
 	files := map[string][]byte{}
 	for _, path := range append(paths, opts.vendorPluginPaths...) {
-		content, err := artifact.ReadFile(path, math.MaxInt32)
+		content, err := artifact.ReadFileLimited(path, math.MaxInt32)
 		if err != nil {
 			return nil, fmt.Errorf("cannot pack artifact: %w", err)
 		}

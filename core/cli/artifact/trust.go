@@ -28,7 +28,7 @@ func trustCommand(b installenv.Build) *command.Command {
 }
 
 func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
-	text, err := artifact.ReadFile(c.Arg(0), keyring.MaxFile)
+	text, err := artifact.ReadFileLimited(c.Arg(0), keyring.MaxFile)
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)
 	}

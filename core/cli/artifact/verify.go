@@ -28,7 +28,7 @@ func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		return err
 	}
 
-	a, err := artifact.KindOf(c.Arg(0)).Open(c.Arg(0), signers)
+	a, err := artifact.KindOfFileName(c.Arg(0)).Open(c.Arg(0), signers)
 	if err != nil {
 		return err
 	}

@@ -21,11 +21,11 @@ func TestVerifyRequiresTrustedKeyAndIntactArchive(t *testing.T) { // R3
 	}
 
 	build := artifact.Build{Kind: artifact.ForServer, OS: "linux", Arch: "amd64", Version: "1", OutDir: dir, Files: map[string][]byte{}}
-	for _, name := range build.Kind.Programs() {
+	for _, name := range build.Kind.RequiredPrograms() {
 		build.Files[name] = []byte(name)
 	}
 
-	id, err := build.Write(key)
+	id, err := build.PackSignAndWrite(key)
 	if err := errors.Join(err, os.WriteFile(dir+"/key.pub", ssh.MarshalAuthorizedKey(key.PublicKey()), 0o600)); err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
+	l, err := in.VerifyAndLink(ctx, m.ID, opts.host, opts.destination.SSH.WithAbsolutePaths(), opts.sudo || former.UsesSudo())
 	if err == nil && opts.skipTeamDirectory {
 		err = p.Changes().Remove(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
 	}

@@ -13,7 +13,7 @@ import (
 func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 	t.Chdir(t.TempDir())
 	build := artifact.Build{OS: "linux", Arch: "amd64", Version: "1", Files: map[string][]byte{artifact.Probes: nil}}
-	for _, name := range build.Kind.Programs() {
+	for _, name := range build.Kind.RequiredPrograms() {
 		build.Files[name] = []byte(name)
 	}
 

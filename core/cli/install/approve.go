@@ -167,7 +167,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Touch
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := newMachineReplacer(factory.CallOf(c), p, plane.Client, newConfirmFunc(c, opts.yes, func() {}), &opts.catchUp)
-		err = cmp.Or(old.resolveNameClashes(ctx, m, install.Options{Name: n.name}, c.Notef), err)
+		err = cmp.Or(old.resolveNameClashes(ctx, m, install.Options{MachineName: n.name}, c.Notef), err)
 		opts.catchUp.AwaitFirstCheckIn = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
 		queueMemberListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}

@@ -49,7 +49,7 @@ func (opts *installOptions) confirmFormerName(
 
 // stoppedMachineAtHost returns the only machine that has a link to the install's server and account, if it no longer runs.
 func stoppedMachineAtHost(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (old wire.Machine, found bool) {
-	route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSH)
+	route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSHFlags)
 	if err != nil { // the install reports it
 		return old, false
 	}
@@ -72,5 +72,5 @@ func stoppedMachineAtHost(ctx context.Context, e *installenv.Env, p *localstate.
 	}
 
 	old, err = client.Machine(ctx, links[0].MachineID)
-	return old, err == nil && !install.IsAgentRunning(old) && old.Name == links[0].MachineName
+	return old, err == nil && !install.IsReportedRunning(old) && old.Name == links[0].MachineName
 }

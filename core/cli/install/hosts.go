@@ -130,10 +130,10 @@ func (l *hostList) addHost(where, host string, options []string, own sshconfig.F
 	o := l.baseOptions
 	o.Host = host
 	o.Labels = maps.Clone(l.baseOptions.Labels)
-	o.SSH.ProxyJump = cmp.Or(o.SSH.ProxyJump, own.ProxyJump)
+	o.SSHFlags.ProxyJump = cmp.Or(o.SSHFlags.ProxyJump, own.ProxyJump)
 	if own.IdentityFiles != nil {
-		o.SSH.IdentityFiles = own.IdentityFiles
-		o.SSH = o.SSH.WithAbsolutePaths()
+		o.SSHFlags.IdentityFiles = own.IdentityFiles
+		o.SSHFlags = o.SSHFlags.WithAbsolutePaths()
 	}
 
 	if err := checkHost(host); err != nil {
@@ -153,24 +153,24 @@ func (l *hostList) addHost(where, host string, options []string, own sshconfig.F
 		given[key] = true
 	}
 
-	if err := checkNameAndLabels(o.Name, o.Labels); err != nil {
+	if err := checkNameAndLabels(o.MachineName, o.Labels); err != nil {
 		l.addParseError(where, err)
 	}
-	if first := l.positionByName[o.Name]; o.Name != "" && first != "" {
-		l.addParseError(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
+	if first := l.positionByName[o.MachineName]; o.MachineName != "" && first != "" {
+		l.addParseError(where, fmt.Errorf("%s already uses the name %s", first, o.MachineName))
 	}
 
 	l.positionByHost[hostAndJumpName(o)] = where
-	l.positionByName[o.Name] = where
+	l.positionByName[o.MachineName] = where
 	l.hosts = append(l.hosts, o)
 }
 
 // hostAndJumpName tells apart hosts that have the same private address behind different jump hosts.
 func hostAndJumpName(o install.Options) string {
-	if o.SSH.ProxyJump == "" {
+	if o.SSHFlags.ProxyJump == "" {
 		return o.Host
 	}
-	return o.Host + " via " + o.SSH.ProxyJump
+	return o.Host + " via " + o.SSHFlags.ProxyJump
 }
 
 func (l *hostList) hostsOrError() ([]install.Options, error) {
@@ -291,13 +291,13 @@ func setHostOption(o *install.Options, word string) error {
 	kind, label, _ := strings.Cut(k, ".")
 	switch {
 	case ok && strings.EqualFold(k, "fingerprint"):
-		o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.FingerprintArg{Value: v})
+		o.HostKeyConfirmation.Fingerprints = append(slices.Clip(o.HostKeyConfirmation.Fingerprints), hostkey.FingerprintArg{Value: v})
 		return hostkey.CheckFingerprintSyntax(v)
 	case ok && strings.EqualFold(k, "name"):
 		if err := wire.CheckName(v); err != nil {
 			return fmt.Errorf("invalid name %q: %w", v, err)
 		}
-		o.Name = v
+		o.MachineName = v
 	case ok && (strings.EqualFold(k, "sudo") || strings.EqualFold(k, "become")):
 		var err error
 		o.Sudo, err = parseYesNo(k, v)

@@ -18,15 +18,15 @@ import (
 const aFingerprint = "SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"
 
 func TestParseHosts(t *testing.T) {
-	base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 0, 4)}}
+	base := install.Options{Labels: map[string]string{"env": "prod"}, HostKeyConfirmation: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 0, 4)}}
 	got, err := parseHosts(strings.NewReader("# ours\n\nbox label.env=test label.rack=7\r\ndana@[::1]:2222  name=six fingerprint="+aFingerprint+"\n"), base)
 	if err != nil || len(got) != 2 {
 		t.Fatalf("parseHosts: got %v, error %v; want 2 entries and no error", got, err)
 	}
-	if got[0].Host != "box" || !maps.Equal(got[0].Labels, map[string]string{"env": "test", "rack": "7"}) || len(got[0].Confirm.Fingerprints) != 0 {
+	if got[0].Host != "box" || !maps.Equal(got[0].Labels, map[string]string{"env": "test", "rack": "7"}) || len(got[0].HostKeyConfirmation.Fingerprints) != 0 {
 		t.Errorf("parseHosts: got %+v, want box with two labels and no fingerprint", got[0])
 	}
-	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.FingerprintArg{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
+	if got[1].MachineName != "six" || !slices.Equal(got[1].HostKeyConfirmation.Fingerprints, []hostkey.FingerprintArg{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
 		t.Errorf("parseHosts: got %+v, want six with its fingerprint and env=prod", got[1])
 	}
 
@@ -59,7 +59,7 @@ func FuzzHosts(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text string) {
-		base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 1, 8)}}
+		base := install.Options{Labels: map[string]string{"env": "prod"}, HostKeyConfirmation: ssh.HostKeyOptions{Fingerprints: make([]hostkey.FingerprintArg, 1, 8)}}
 		got, err := parseHosts(strings.NewReader(text), base)
 		if !maps.Equal(base.Labels, map[string]string{"env": "prod"}) {
 			t.Fatalf("the labels of all became %v", base.Labels)
@@ -78,8 +78,8 @@ func FuzzHosts(f *testing.F) {
 			}
 
 			seen[o.Host] = true
-			if o.Name != "" && wire.CheckName(o.Name) != nil {
-				t.Fatalf("name %q", o.Name)
+			if o.MachineName != "" && wire.CheckName(o.MachineName) != nil {
+				t.Fatalf("name %q", o.MachineName)
 			}
 
 			for k, v := range o.Labels {
@@ -89,8 +89,8 @@ func FuzzHosts(f *testing.F) {
 			}
 
 			said := strings.Count(text, "=")
-			if len(o.Confirm.Fingerprints) < 1 || len(o.Confirm.Fingerprints) > 1+said {
-				t.Fatalf("fingerprints: got %q, want at least one, and none beyond those given", o.Confirm.Fingerprints)
+			if len(o.HostKeyConfirmation.Fingerprints) < 1 || len(o.HostKeyConfirmation.Fingerprints) > 1+said {
+				t.Fatalf("fingerprints: got %q, want at least one, and none beyond those given", o.HostKeyConfirmation.Fingerprints)
 			}
 		}
 	})
@@ -99,7 +99,7 @@ func FuzzHosts(f *testing.F) {
 func TestHostsFileAsPeopleSaveIt(t *testing.T) {
 	for name, form := range saved.Forms("a\tName=\"web\" Label.Rack='7' # Dana's\n\"b\"\n") {
 		got, err := parseHosts(strings.NewReader(form), install.Options{Labels: map[string]string{}})
-		if err != nil || len(got) != 2 || got[0].Host != "a" || got[0].Name != "web" || got[0].Labels["Rack"] != "7" || got[1].Host != "b" {
+		if err != nil || len(got) != 2 || got[0].Host != "a" || got[0].MachineName != "web" || got[0].Labels["Rack"] != "7" || got[1].Host != "b" {
 			t.Errorf("%s: parseHosts: got %+v, error %v; want host a named web with Rack=7, then host b", name, got, err)
 		}
 	}

@@ -34,7 +34,7 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 	}
 
 	for _, h := range hosts {
-		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.FormatPairs(h.Labels)+" "+strings.Join(h.SSH.IdentityFiles, " ")), " "))
+		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.MachineName+" "+phrase.FormatPairs(h.Labels)+" "+strings.Join(h.SSHFlags.IdentityFiles, " ")), " "))
 	}
 
 	return got.String() + notes.String()
@@ -165,7 +165,7 @@ func FuzzHostsFormats(f *testing.F) {
 			hosts, _ = parseHostsCSV(c, base, []byte(text))
 		}
 		for _, h := range hosts {
-			if err := cmp.Or(checkHost(h.Host), checkNameAndLabels(h.Name, h.Labels)); err != nil {
+			if err := cmp.Or(checkHost(h.Host), checkNameAndLabels(h.MachineName, h.Labels)); err != nil {
 				t.Errorf("%q is accepted: %v", h.Host, err)
 			}
 		}

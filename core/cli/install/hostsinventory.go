@@ -310,7 +310,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			}
 		}
 
-		if route, err := variables.sshRoute(defaults, base.SSH); err == nil && route.hasOtherArgs {
+		if route, err := variables.sshRoute(defaults, base.SSHFlags); err == nil && route.hasOtherArgs {
 			withOptions = append(withOptions, host)
 		}
 		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
@@ -348,7 +348,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 	port, portErr := variables.firstValueWithoutComment("ansible_ssh_port", "ansible_port")
 	identity, identityErr := variables.firstValueWithoutComment("ansible_ssh_private_key_file", "ansible_private_key_file")
 
-	route, routeErr := variables.sshRoute(defaults, list.baseOptions.SSH)
+	route, routeErr := variables.sshRoute(defaults, list.baseOptions.SSHFlags)
 	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
 	}

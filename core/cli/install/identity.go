@@ -63,8 +63,8 @@ func checkNameAndLabels(name string, labels map[string]string) error {
 // --with-each.
 func queueConfirmedName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
 	entry, err := p.TeamEntries().Get(m.ID)
-	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
-	if err != nil || (o.Name != m.Name && !accepted) {
+	accepted := withEach && o.MachineName == "" && (entry.Name == "" || entry.Name == m.Name)
+	if err != nil || (o.MachineName != m.Name && !accepted) {
 		return err
 	}
 	return p.Changes().QueueName(m.ID, m.Name)

@@ -148,19 +148,19 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // installerOptions translates the options for the installer. It reads the files that they name.
 func (opts *installOptions) installerOptions(c *command.Call) (install.Options, error) {
 	o := install.Options{
-		Host:         opts.host,
-		SSH:          opts.destination.SSH.WithAbsolutePaths(),
-		Name:         opts.nameAndLabels.name,
-		Scope:        opts.serviceScope,
-		Manager:      opts.serviceManager,
-		Listen:       opts.agentListenAddr,
-		ReplacePlane: opts.replace,
-		Sudo:         opts.sudo,
-		Relays:       opts.relaysOnOrOff,
+		Host:            opts.host,
+		SSHFlags:        opts.destination.SSH.WithAbsolutePaths(),
+		MachineName:     opts.nameAndLabels.name,
+		Scope:           opts.serviceScope,
+		ServiceManager:  opts.serviceManager,
+		AgentListenAddr: opts.agentListenAddr,
+		ReplacePlane:    opts.replace,
+		Sudo:            opts.sudo,
+		RelaySetting:    opts.relaysOnOrOff,
 	}
 
 	var err error
-	if o.Confirm, err = opts.destination.HostKeyConfirmation(c); err != nil {
+	if o.HostKeyConfirmation, err = opts.destination.HostKeyConfirmation(c); err != nil {
 		return o, err
 	}
 	if opts.hostsFile == "-" && opts.proxy.ReadsStdin() {
@@ -174,7 +174,7 @@ func (opts *installOptions) installerOptions(c *command.Call) (install.Options, 
 		return o, err
 	}
 	if opts.signersFile != "" {
-		o.StatementSigners, err = keyring.ReadSigners(c, opts.signersFile)
+		o.ReplacementSigners, err = keyring.ReadSigners(c, opts.signersFile)
 	}
 
 	return o, err
@@ -256,7 +256,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 			return err
 		}
 		o.Host = h.Destination
-		o.SSH = h.SSHFlags
+		o.SSHFlags = h.SSHFlags
 		o.Scope = cmp.Or(o.Scope, h.ServiceScope)
 		o.Sudo = o.Sudo || h.Sudo
 	}
@@ -264,9 +264,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if err != nil {
 		return err
 	}
-	o.Name = cmp.Or(o.Name, moves[hostAndJumpName(o)].MachineName)
-	if loggedIn && o.Name == "" {
-		if o.Name, err = opts.confirmFormerName(ctx, e, plane, client, o); err != nil {
+	o.MachineName = cmp.Or(o.MachineName, moves[hostAndJumpName(o)].MachineName)
+	if loggedIn && o.MachineName == "" {
+		if o.MachineName, err = opts.confirmFormerName(ctx, e, plane, client, o); err != nil {
 			return err
 		}
 	}
@@ -286,13 +286,13 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		installer.AskHostKey = progress.HostKeyPrompt(c.Call)
 	}
 	if installer.AskHostKey != nil && !opts.yes {
-		installer.ExplainSudo = func(line string) {
+		installer.PrintSudoNotice = func(line string) {
 			progress.Erase()
 			c.Notef("%s", line)
 		}
 	}
-	installer.Confirm = newConfirmFunc(c.Call, opts.yes, progress.Erase)
-	namesakes := newMachineReplacer(c, plane, client, installer.Confirm, &opts.catchUp)
+	installer.ConfirmPlaneMove = newConfirmFunc(c.Call, opts.yes, progress.Erase)
+	namesakes := newMachineReplacer(c, plane, client, installer.ConfirmPlaneMove, &opts.catchUp)
 	namesakes.movesToRoot = moves
 
 	doc, err := installer.Install(ctx, o)
@@ -300,12 +300,12 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if opts.onInstallResult != nil {
 		opts.onInstallResult(doc)
 	} else if c.WantsJSON() { // the document shows the steps of a failed install too
-		if err := c.PrintJSON(phrase.WithMachineRef("", o.Name, doc)); err != nil {
+		if err := c.PrintJSON(phrase.WithMachineRef("", o.MachineName, doc)); err != nil {
 			return err
 		}
 	}
 	if err != nil {
-		return withAdmitHint(err, doc, o.Name)
+		return withAdmitHint(err, doc, o.MachineName)
 	}
 
 	if !c.WantsJSON() && !opts.quiet {

@@ -41,7 +41,7 @@ type multiHostInstall struct {
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
 func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, base install.Options) error {
 	pace := opts.fanoutPace
-	base.Confirm.CommandWithFingerprint = nil // hints can suggest --fingerprint only for a single host
+	base.HostKeyConfirmation.CommandWithFingerprint = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call.Call, base, opts.hostsFile)
 	if err != nil {
 		return err
@@ -65,8 +65,8 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	todo := map[string]install.Options{}
 	var list []lookup.Machine
 	for _, one := range hosts {
-		one.CallerRenames = true
-		one.Name = cmp.Or(one.Name, moves[hostAndJumpName(one)].MachineName)
+		one.CallerRenamesAndLabels = true
+		one.MachineName = cmp.Or(one.MachineName, moves[hostAndJumpName(one)].MachineName)
 		label := one.Host
 		if uses[label] > 1 {
 			label = hostAndJumpName(one)
@@ -117,13 +117,13 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 	doc, err := in.Install(ctx, o)
 	what := fanout.Outcome{JSONDocument: doc}
 	if err != nil {
-		return what, withAdmitHint(err, doc, o.Name)
+		return what, withAdmitHint(err, doc, o.MachineName)
 	}
 	defer func() { err = cmp.Or(err, checkSurvivesLogout(at.Call.Call, doc)) }()
 
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
-	o.ReplacePlane = o.ReplacePlane && (o.Name == "" || o.Name == m.Name)
+	o.ReplacePlane = o.ReplacePlane && (o.MachineName == "" || o.MachineName == m.Name)
 	what.Changes, err = r.applyNameAndLabels(ctx, at.Call, m, o)
 	what.DiscoveredMachine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
 	warnOfStaleGroupLabels(at, *m, o)
@@ -148,10 +148,10 @@ func (r multiHostInstall) install(ctx context.Context, at *fanout.MachineCall, o
 func (r multiHostInstall) applyNameAndLabels(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := diffNameAndLabels(*m, o)
 	if name != nil {
-		if _, err := planeops.RenameAndRelabel(ctx, c, r.plane, r.client, *m, o.Name); err != nil {
+		if _, err := planeops.RenameAndRelabel(ctx, c, r.plane, r.client, *m, o.MachineName); err != nil {
 			return nil, err
 		}
-		m.Name = o.Name
+		m.Name = o.MachineName
 	}
 
 	if labels != nil {
@@ -174,8 +174,8 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 
 	for _, l := range r.linksByHost[o.Host] {
 		flags, err := sshconfig.ParseFlags(l.SSHArgs)
-		flags.IdentityFiles = o.SSH.IdentityFiles // ignore -i: the key does not affect which machine is reached
-		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
+		flags.IdentityFiles = o.SSHFlags.IdentityFiles // ignore -i: the key does not affect which machine is reached
+		if err != nil || !slices.Equal(flags.Args(), o.SSHFlags.Args()) || (o.Scope != "" && o.Scope != l.Scope) {
 			continue
 		}
 		if o.Sudo && l.Account != "root" {
@@ -191,8 +191,8 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 		}
 
 		changes := slices.Concat(diffNameAndLabels(m, o))
-		if o.Name != m.Name {
-			r.warnOfNamesakes(ctx, at, o.Name)
+		if o.MachineName != m.Name {
+			r.warnOfNamesakes(ctx, at, o.MachineName)
 		}
 
 		warnOfStaleGroupLabels(at, m, o)
@@ -204,7 +204,7 @@ func (r multiHostInstall) preview(ctx context.Context, at *fanout.MachineCall, o
 	}
 
 	changes := slices.Concat(diffNameAndLabels(wire.Machine{}, o))
-	r.warnOfNamesakes(ctx, at, o.Name)
+	r.warnOfNamesakes(ctx, at, o.MachineName)
 	return fanout.Outcome{Changes: changes, Description: "would install" + describeChanges(" with ", changes)}, nil
 }
 
@@ -217,14 +217,14 @@ func (r multiHostInstall) plannedAgentChanges(at *fanout.MachineCall, agent wire
 	var offered addplugins.Recipe
 	artifacts, err := r.env.ArtifactComposer()
 	if err == nil {
-		offered, err = artifacts.RecipeWithAll(agent.OS, agent.Arch)
+		offered, err = artifacts.RecipeWithAllPlugins(agent.OS, agent.Arch)
 	}
 	if err != nil {
 		at.Notef("cannot determine the versions: %s", fault.Of(err).Msg)
 		return nil
 	}
 
-	has := artifact.ContentsOf(agent)
+	has := artifact.ReportedContents(agent)
 	if why := install.ReasonToKeepAgent(has, offered.Contents); why != "" {
 		at.Notef("%s", why)
 		return nil
@@ -252,8 +252,8 @@ func (r multiHostInstall) warnOfNamesakes(ctx context.Context, at *fanout.Machin
 
 // diffNameAndLabels compares a machine with its entry in the hosts file.
 func diffNameAndLabels(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
-	if o.Name != "" && o.Name != m.Name {
-		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.Name}}
+	if o.MachineName != "" && o.MachineName != m.Name {
+		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.MachineName}}
 	}
 	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
 		if was, ok := m.Labels[k]; !ok || was != o.Labels[k] {

@@ -68,7 +68,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 		if !replace && o.ReplacePlane && o.Host != "" {
 			notef("%s", old.Advice())
 			r.printReplaceCommands(m, old.Machine, o, notef)
-			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.ID)
+			lostPlugins(old.Agent, artifact.ReportedContents(m.Agent)).warn(notef, m.ID)
 			continue
 		}
 
@@ -94,7 +94,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 		r.recordReleaseVerdicts(ctx)
 		r.catchUp.RecordReinstall(m.ID, old.Machine)
 		if o.Host != "" {
-			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.Name)
+			lostPlugins(old.Agent, artifact.ReportedContents(m.Agent)).warn(notef, m.Name)
 			if err := r.inheritLabels(ctx, m, old.Machine, o.Labels, notef); err != nil {
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
 			}
@@ -127,7 +127,7 @@ func (r machineReplacer) resolveNameClashes(ctx context.Context, m wire.Machine,
 func (r machineReplacer) isReinstall(old planeops.Namesake, m wire.Machine, o install.Options) bool {
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
-	takesIdleName := cmp.Or(o.Name, o.NameFromHost()) == m.Name && !install.IsAgentRunning(old.Machine)
+	takesIdleName := cmp.Or(o.MachineName, o.NameFromHost()) == m.Name && !install.IsReportedRunning(old.Machine)
 
 	l := old.Link
 	switch {
@@ -135,7 +135,7 @@ func (r machineReplacer) isReinstall(old planeops.Namesake, m wire.Machine, o in
 		return isOwn || inTeam
 	case l == nil || o.Host == "":
 		return isOwn && takesIdleName
-	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope:
+	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSHFlags.Args()) && l.Scope == m.Agent.Scope:
 		return isOwn || inTeam
 	}
 

@@ -35,13 +35,13 @@ func describeKey(key keyring.KeyOption) string {
 
 // chooseTeamKey sets s.key. Without a prompt, that is the key that fleet login would use.
 func (s *setup) chooseTeamKey(ctx context.Context, account *ssh.Conn, isRerun bool) error {
-	earlier, err := s.savedProgress.KeyChoice(s.stateDir)
+	earlier, err := s.savedProgress.ReadSSHKeyChoice(s.stateDir)
 	if err != nil {
 		return err
 	}
 
-	known, _ := s.call.Factory.Dirs.OpenPlane(s.savedProgress.URL) // the login reports a damaged plane
-	if known != nil && known.Login().KeyFingerprint() != "" {      // that key has used the invitation
+	known, _ := s.call.Factory.Dirs.OpenPlane(s.savedProgress.PlaneURL) // the login reports a damaged plane
+	if known != nil && known.Login().KeyFingerprint() != "" {           // that key has used the invitation
 		earlier = ""
 	}
 

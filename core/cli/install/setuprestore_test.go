@@ -15,13 +15,13 @@ func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
 	plane := statetest.InTeam(t) // it has a public certificate
 	for _, c := range []struct {
 		name   string
-		record planehost.Record
+		record planehost.SetupRecord
 		want   string
 	}{
-		{"this workstation set the plane up", planehost.Record{URL: plane.URL(), Pin: keyPin, LoggedIn: true}, keyPin},
-		{"the key names another root", planehost.Record{URL: plane.URL(), Pin: "sha256:bb", LoggedIn: true}, ""},
-		{"the key is another plane's", planehost.Record{URL: "https://other.example", Pin: keyPin, LoggedIn: true}, ""},
-		{"an earlier attempt failed", planehost.Record{URL: plane.URL(), Pin: keyPin}, ""},
+		{"this workstation set the plane up", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: keyPin, LoggedIn: true}, keyPin},
+		{"the key names another root", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: "sha256:bb", LoggedIn: true}, ""},
+		{"the key is another plane's", planehost.SetupRecord{PlaneURL: "https://other.example", CAPin: keyPin, LoggedIn: true}, ""},
+		{"an earlier attempt failed", planehost.SetupRecord{PlaneURL: plane.URL(), CAPin: keyPin}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &setup{

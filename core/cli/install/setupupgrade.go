@@ -19,12 +19,12 @@ func (s *setup) upgradeWithoutLogin(ctx context.Context, e *installenv.Env) erro
 			WithHint("upgrade without --name, then use fleet install")
 	}
 
-	installed, err := s.host.Installation(ctx, s.hostState)
+	installed, err := s.host.InspectPrograms(ctx, s.hostState)
 	if err != nil {
 		return err
 	}
 
-	s.savedProgress = &planehost.Record{URL: s.hostState.URL, DepotURL: installed.DepotURL}
+	s.savedProgress = &planehost.SetupRecord{PlaneURL: s.hostState.PlaneURL, DepotURL: installed.DepotURL}
 	if err := s.checkURLsUnchanged(); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (s *setup) upgradeWithoutLogin(ctx context.Context, e *installenv.Env) erro
 
 // upgradeIfAgreed upgrades an existing server if the user asks or agrees, and otherwise points out that it is outdated.
 func (s *setup) upgradeIfAgreed(ctx context.Context, e *installenv.Env) error {
-	installed, err := s.host.Installation(ctx, s.hostState)
+	installed, err := s.host.InspectPrograms(ctx, s.hostState)
 	switch {
 	case s.upgrade && err != nil:
 		return err
@@ -75,7 +75,7 @@ func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
 	return s.call.Confirm(ctx, "Back up the server, upgrade it and restart its services (yes/no)? ")
 }
 
-func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed planehost.Installation) error {
+func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed planehost.InstalledPrograms) error {
 	if installed.RunsVersion(s.call.Version) {
 		s.notef("the server already runs %s", s.call.Version)
 		return nil
@@ -91,7 +91,7 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 	}
 
 	version := programs.Manifest.Version
-	if err := installed.CheckUpgrade(version); err != nil {
+	if err := installed.CheckNotDowngrade(version); err != nil {
 		return err
 	}
 
@@ -105,13 +105,13 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		return err
 	}
 
-	if s.upgradeBackupPath, err = s.host.BackUp(ctx, installed); err != nil {
+	if s.upgradeBackupPath, err = s.host.BackUpOnHost(ctx, installed); err != nil {
 		return err
 	}
 
 	s.call.Notef("backed up the server to %s on the host", s.upgradeBackupPath)
 	if err := s.host.Upgrade(ctx, installed, version); err != nil {
-		if now, _ := s.host.Installation(ctx, s.hostState); now.RunsVersion(installed.PlanedVersion) { // without a response, fleet claims nothing
+		if now, _ := s.host.InspectPrograms(ctx, s.hostState); now.RunsVersion(installed.PlanedVersion) { // without a response, fleet claims nothing
 			s.call.Notef("the server is still running %s", installed.PlanedVersion)
 		}
 		return err
@@ -125,8 +125,8 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 // checkURLsUnchanged refuses to move a server that is in use.
 func (s *setup) checkURLsUnchanged() error {
 	r := s.savedProgress
-	if cmp.Or(s.planeURL, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
-		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.URL, r.DepotURL).
+	if cmp.Or(s.planeURL, r.PlaneURL) != r.PlaneURL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
+		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.PlaneURL, r.DepotURL).
 			WithHint("to move the plane with its machines, see: fleet help rotate url")
 	}
 	return nil

@@ -41,7 +41,7 @@ func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installen
 
 	moves := map[string]localstate.Link{}
 	for _, o := range hosts {
-		route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSH)
+		route, err := e.SSHResolver.ResolveChain(ctx, o.Host, o.SSHFlags)
 		if err != nil {
 			continue // the install reports it
 		}
@@ -64,7 +64,7 @@ func (opts *installOptions) prepareSudoInstall(ctx context.Context, e *installen
 	}
 
 	e.Call.Factory.SudoPassword.ApproveAllHosts = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
-	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].StatementSigners)
+	return moves, opts.confirmRootSigners(ctx, e.Call.Call, p, hosts[0].ReplacementSigners)
 }
 
 func finalServerOf(route *sshconfig.Chain) hostkey.ServerID {
@@ -85,7 +85,7 @@ func findMachineToMoveToRoot(o install.Options, user string, links []localstate.
 			WithHint("add --sudo, or use --scope user to install a second machine in your own account")
 	}
 
-	name := o.Name
+	name := o.MachineName
 	if name == "" && root >= 0 {
 		name = links[root].MachineName
 	}

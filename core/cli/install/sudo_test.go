@@ -23,11 +23,11 @@ func TestWhichMachineMovesToRoot(t *testing.T) {
 		user, want string
 	}{
 		"the person's own":        {move, personal, "dana", "web"},
-		"a colleague's, by name":  {install.Options{Sudo: true, ReplacePlane: true, Name: "web"}, personal, "mo", "web"},
+		"a colleague's, by name":  {install.Options{Sudo: true, ReplacePlane: true, MachineName: "web"}, personal, "mo", "web"},
 		"a colleague's, unnamed":  {move, personal, "mo", "conflict"},
 		"a repeat takes no other": {move, slices.Concat(personal, root), "dana", ""},
 		"without --replace":       {install.Options{Sudo: true}, personal, "dana", "conflict"},
-		"beside the others":       {install.Options{Sudo: true, Name: "server"}, personal, "dana", ""},
+		"beside the others":       {install.Options{Sudo: true, MachineName: "server"}, personal, "dana", ""},
 		"without --sudo":          {install.Options{}, root, "mo", "conflict"},
 		"a personal one, asked":   {install.Options{Scope: "user"}, root, "mo", ""},
 	} {

@@ -78,7 +78,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	probe := func(ctx context.Context, remote *hostshell.PluginHost) (map[string][]sdk.Finding, error) {
 		return runProbes(ctx, e, remote)
 	}
-	doc, err := in.Test(ctx, h.Destination, h.SSHFlags, by, cmp.Or(opts.serviceScope, h.ServiceScope), probe)
+	doc, err := in.TestHost(ctx, h.Destination, h.SSHFlags, by, cmp.Or(opts.serviceScope, h.ServiceScope), probe)
 	if c.WantsJSON() {
 		if perr := c.PrintJSON(doc); perr != nil {
 			return perr

@@ -127,7 +127,7 @@ func warnOfLeftovers(c *command.Call, doc *wire.Install) {
 
 func (u uninstall) runSteps(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.AcceptLostWork = u.acceptLostWork
-	in.RemoveKeys = u.removeAuthorizedKeys
+	in.RemoveColleagueKeys = u.removeAuthorizedKeys
 	return in.Uninstall(ctx, link)
 }
 
@@ -143,9 +143,9 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 
-	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope, OnlyID: opts.requiredMachineID, Sudo: opts.sudo}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSHFlags: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope, UninstallOnlyID: opts.requiredMachineID, Sudo: opts.sudo}
 	var err error
-	if o.Confirm, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
+	if o.HostKeyConfirmation, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 		return err
 	}
 
@@ -166,9 +166,9 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	}
 
 	in.AcceptLostWork = opts.acceptLostWork
-	in.RemoveKeys = opts.removeAuthorizedKeys
+	in.RemoveColleagueKeys = opts.removeAuthorizedKeys
 	progress := installenv.ShowProgress(c.Call, in)
-	o.IgnoreMissing = fanout.HasIgnoreMissingFlag(c.Call)
+	o.IgnoreMissingAgent = fanout.HasIgnoreMissingFlag(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
 		in.AskHostKey = progress.HostKeyPrompt(c.Call)
 	}

@@ -78,7 +78,7 @@ func (u *autoUpdater) updateWhenIdle(ctx context.Context, m server.UpdateTarget)
 		}
 
 		attempt := *in
-		attempt.Artifacts = u.newArtifactComposer(in, m, dirs)
+		attempt.ArtifactComposer = u.newArtifactComposer(in, m, dirs)
 		doc, err := u.tryUpdate(ctx, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
 			up.To = doc.Artifact.Version
@@ -153,7 +153,7 @@ func (u *autoUpdater) openInstaller(m server.UpdateTarget) (*install.Env, locals
 // newArtifactComposer returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
 func (u *autoUpdater) newArtifactComposer(in *install.Env, m server.UpdateTarget, dirs []string) *addplugins.Composer {
 	key := func() (ssh.Signer, func(), error) { return u.loginKeyIfTouchless(m) }
-	return &addplugins.Composer{StockDirs: dirs, Signers: in.Signers, Catalog: u.PluginCatalog, SigningKey: key, Notef: u.Notef}
+	return &addplugins.Composer{StockDirs: dirs, StockSigners: in.ArtifactSigners, PluginCatalog: u.PluginCatalog, SigningKey: key, Notef: u.Notef}
 }
 
 // manualUpdateHint is the hint if an update needs the user.
@@ -195,7 +195,7 @@ func newerStockArtifact(ctx context.Context, artifacts *addplugins.Composer, m s
 	if err != nil {
 		return nil, err
 	}
-	a, err := artifacts.Stock(facts.GOOS, facts.GOARCH)
+	a, err := artifacts.StockArtifact(facts.GOOS, facts.GOARCH)
 	if err == nil && !artifact.Newer(a.Manifest.Version, m.AgentVersion) {
 		err = install.ErrNoNewerVersion
 	}
@@ -213,7 +213,7 @@ func (u *autoUpdater) tryUpdate(ctx context.Context, in *install.Env, m server.U
 	}
 	defer m.HoldOpen()()
 	m.ReportProgress(wire.MuxUpdate{From: m.AgentVersion, State: wire.UpdateRunning}, "")
-	return in.AutoUpdateOver(ctx, m.Conn, link, m.AgentVersion)
+	return in.AutoUpdateOverConn(ctx, m.Conn, link, m.AgentVersion)
 }
 
 // awaitIdle waits until no session runs on the machine. It returns false if the connection

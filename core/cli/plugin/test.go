@@ -59,8 +59,8 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	o := install.Options{Host: opts.host, SSH: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope}
-	if o.Confirm, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
+	o := install.Options{Host: opts.host, SSHFlags: opts.destination.SSH.WithAbsolutePaths(), Scope: opts.serviceScope}
+	if o.HostKeyConfirmation, err = opts.destination.HostKeyConfirmation(c.Call); err != nil {
 		return err
 	}
 
@@ -68,19 +68,19 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 		return err
 	}
 
-	options, err := sshconfig.ParseTransportOptions(o.SSH.TransportOptions)
+	options, err := sshconfig.ParseTransportOptions(o.SSHFlags.TransportOptions)
 	if err != nil {
 		return err
 	}
-	if o.SSH.Transport == "" { // the options are only for the tested plugin
-		o.SSH.TransportOptions = nil
+	if o.SSHFlags.Transport == "" { // the options are only for the tested plugin
+		o.SSHFlags.TransportOptions = nil
 	}
 
 	var doc plugin.TestDoc
 	switch {
 	case o.Host != "":
 		doc, err = testOverSSH(ctx, e, path, o, options)
-	case o.Scope != "" || o.Confirm.TrustSource != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
+	case o.Scope != "" || o.HostKeyConfirmation.TrustSource != "" || len(o.HostKeyConfirmation.Fingerprints) > 0 || len(o.SSHFlags.Args()) > 0:
 		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
 		doc, err = testLocally(ctx, e, path, options)
@@ -104,12 +104,12 @@ func testLocally(ctx context.Context, e *installenv.Env, path string, options ma
 
 // testOverSSH tests a plugin on a machine over SSH.
 func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
-	h, err := factory.ResolveHostArgument(ctx, e.Call, o.Host, o.SSH)
+	h, err := factory.ResolveHostArgument(ctx, e.Call, o.Host, o.SSHFlags)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 
-	o.Host, o.SSH = h.Destination, h.SSHFlags
+	o.Host, o.SSHFlags = h.Destination, h.SSHFlags
 	in, err := e.Installer(nil, nil)
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -122,7 +122,7 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 		in.AskHostKey = show.HostKeyPrompt(e.Call.Call)
 	}
 
-	t, err := in.Tryout(ctx, o)
+	t, err := in.NewTryout(ctx, o)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
@@ -136,14 +136,14 @@ func testOverSSH(ctx context.Context, e *installenv.Env, path string, o install.
 			}
 
 			env.Host = t.Host()
-			if env.Spec, err = t.Prepare(ctx); err != nil {
+			if env.Spec, err = t.UploadAgent(ctx); err != nil {
 				return env, err
 			}
 
 			env.Live = true
-			env.Write = func(f []sdk.File) error { return t.Write(ctx, f) }
-			env.Remove = func(f []sdk.File) error { return t.Remove(ctx, f) }
-			env.SetLatch = func(on bool) error { return t.SetLatch(ctx, on) }
+			env.Write = func(f []sdk.File) error { return t.WriteServiceFiles(ctx, f) }
+			env.Remove = func(f []sdk.File) error { return t.RemoveServiceFiles(ctx, f) }
+			env.SetLatch = func(on bool) error { return t.SetStopLatch(ctx, on) }
 			env.Facts, err = env.Host.Facts(ctx)
 			return env, err
 		},

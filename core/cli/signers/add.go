@@ -193,7 +193,7 @@ func (opts *addOptions) readKeys(c *factory.Call) ([]wire.Signer, error) {
 	if file == "-" {
 		b, err = io.ReadAll(io.LimitReader(c.InterruptibleStdin(), keyring.MaxFile+1))
 	} else {
-		b, err = artifact.ReadFile(file, keyring.MaxFile)
+		b, err = artifact.ReadFileLimited(file, keyring.MaxFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the public keys: %w", err)

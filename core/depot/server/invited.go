@@ -44,7 +44,7 @@ func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 
 // keysOfInvitation returns the key that an invitation stands for, or none.
 func (s *Server) keysOfInvitation(i invitation.DepotEntry) ([]wire.Signer, error) {
-	line, err := artifact.ReadFile(s.invitedKeyPath(i), maxKeyLine)
+	line, err := artifact.ReadFileLimited(s.invitedKeyPath(i), maxKeyLine)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -113,7 +113,7 @@ func (s *Server) storeInvitedKey(i invitation.DepotEntry, key ssh.PublicKey) err
 	defer s.signersMu.Unlock()
 
 	line := ssh.MarshalAuthorizedKey(key)
-	switch stored, err := artifact.ReadFile(s.invitedKeyPath(i), maxKeyLine); {
+	switch stored, err := artifact.ReadFileLimited(s.invitedKeyPath(i), maxKeyLine); {
 	case err == nil && bytes.Equal(stored, line):
 		return nil
 	case err == nil && len(stored) == 0:

@@ -75,7 +75,7 @@ func (c cachedTeam) reloadIfChanged(path string) (cachedTeam, error) {
 	if err != nil || (os.SameFile(file, c.fileInfo) && file.ModTime().Equal(c.fileInfo.ModTime()) && file.Size() == c.fileInfo.Size()) {
 		return c, err
 	}
-	text, err := artifact.ReadFile(path, signerfile.MaxTeamText)
+	text, err := artifact.ReadFileLimited(path, signerfile.MaxTeamText)
 	c = cachedTeam{fileInfo: file}
 	if inForce, _ := teamlist.Load(text); inForce != nil { // a damaged chain counts as none
 		c.team = &verifiedTeam{inForce, depot.ShelfID(string(inForce.Head.TeamDigest()))}

@@ -42,7 +42,7 @@ func (s *Server) readMemberLists() ([]signerfile.TeamList, error) {
 		}
 
 		file := filepath.Join(s.teamListsDir, e.Name())
-		text, err := artifact.ReadFile(file, signerfile.MaxTeamText)
+		text, err := artifact.ReadFileLimited(file, signerfile.MaxTeamText)
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +58,7 @@ func (s *Server) readMemberLists() ([]signerfile.TeamList, error) {
 }
 
 func (s *Server) readSignersFile() ([]byte, error) {
-	text, err := artifact.ReadFile(s.signersPath, signerfile.MaxSize)
+	text, err := artifact.ReadFileLimited(s.signersPath, signerfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
@@ -282,8 +282,8 @@ func (s *Server) evaluateSentList(signer string, sent signerfile.TeamList, lists
 
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
-	inForce, _ := teamlist.Load(stored.Chain)                                                      // a damaged chain counts as none, as on a machine
-	staged, _ := artifact.ReadFile(filepath.Join(s.stagedListsDir, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
+	inForce, _ := teamlist.Load(stored.Chain)                                                             // a damaged chain counts as none, as on a machine
+	staged, _ := artifact.ReadFileLimited(filepath.Join(s.stagedListsDir, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
 	got, err = teamlist.Receive(inForce, teamlist.LoadStaged(staged), stored.Record(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):

@@ -30,15 +30,15 @@ import (
 
 // Composer verifies, packs and signs each artifact once, for all machines of a command. It is safe for concurrent use.
 type Composer struct {
-	StockDirs []string // where the stock artifacts are
-	Signers   artifact.Signers
-	Catalog   *plugin.Catalog
+	StockDirs     []string // where the stock artifacts are
+	StockSigners  artifact.Signers
+	PluginCatalog *plugin.Catalog
 	// SigningKey returns the person's key, and a function that releases it.
 	SigningKey func() (ssh.Signer, func(), error)
 	Notef      func(format string, args ...any)
 
 	stockCache, packedCache, signedCache onceCache[*artifact.Artifact]
-	buildCache                           onceCache[[]plugin.PlatformBuild]
+	pluginBuildCache                     onceCache[[]plugin.PlatformBuild]
 }
 
 // onceCache remembers the first result for each key.
@@ -49,14 +49,14 @@ func (r *onceCache[T]) get(key string, compute func() (T, error)) (T, error) {
 	return first.(func() (T, error))()
 }
 
-// Stock returns the artifact for a platform as it is on this computer.
-func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
+// StockArtifact returns the artifact for a platform as it is on this computer.
+func (c *Composer) StockArtifact(goos, goarch string) (*artifact.Artifact, error) {
 	return c.stockCache.get(goos+"/"+goarch, func() (*artifact.Artifact, error) {
-		stock, err := artifact.Find(c.StockDirs, goos, goarch, c.Signers)
+		stock, err := artifact.Find(c.StockDirs, goos, goarch, c.StockSigners)
 		if err != nil {
 			return nil, err
 		}
-		if newer := artifact.FindNewer(c.StockDirs, goos, goarch, stock.Manifest.Version); newer != "" {
+		if newer := artifact.FindNewerVersion(c.StockDirs, goos, goarch, stock.Manifest.Version); newer != "" {
 			c.Notef("warning: using agent %s from %s even though the newer %s is installed; to use the newer agent, "+
 				"move that directory out of the way and add your plugins with fleet plugin install", stock.Contents(), filepath.Dir(stock.ArchivePath), newer)
 		}
@@ -64,10 +64,10 @@ func (c *Composer) Stock(goos, goarch string) (*artifact.Artifact, error) {
 	})
 }
 
-// installedBuilds returns the builds for a platform of the plugins on this computer.
-func (c *Composer) installedBuilds(goos, goarch string) ([]plugin.PlatformBuild, error) {
-	return c.buildCache.get(goos+"/"+goarch, func() ([]plugin.PlatformBuild, error) {
-		builds, leftOut, err := c.Catalog.VendorBuildsFor(goos, goarch)
+// installedPluginBuilds returns the builds for a platform of the plugins on this computer.
+func (c *Composer) installedPluginBuilds(goos, goarch string) ([]plugin.PlatformBuild, error) {
+	return c.pluginBuildCache.get(goos+"/"+goarch, func() ([]plugin.PlatformBuild, error) {
+		builds, leftOut, err := c.PluginCatalog.VendorBuildsFor(goos, goarch)
 		for _, why := range leftOut {
 			c.Notef("warning: %s", why)
 		}
@@ -78,33 +78,33 @@ func (c *Composer) installedBuilds(goos, goarch string) ([]plugin.PlatformBuild,
 // Recipe describes an artifact that need not exist yet.
 type Recipe struct {
 	artifact.Contents
-	composer *Composer
-	stock    *artifact.Artifact
-	builds   []plugin.PlatformBuild
+	composer     *Composer
+	stock        *artifact.Artifact
+	pluginBuilds []plugin.PlatformBuild
 }
 
 func (c *Composer) newRecipe(goos, goarch string) (Recipe, error) {
-	stock, err := c.Stock(goos, goarch)
+	stock, err := c.StockArtifact(goos, goarch)
 	if err != nil {
 		return Recipe{}, err
 	}
 	r := Recipe{composer: c, stock: stock}
-	r.Version = stock.Manifest.Version
-	r.builds, err = c.installedBuilds(goos, goarch)
+	r.AgentVersion = stock.Manifest.Version
+	r.pluginBuilds, err = c.installedPluginBuilds(goos, goarch)
 	return r, err
 }
 
 // availablePlugins lists the plugins that the stock artifact has from fleet artifact build --with, and then the installed plugins.
 func (r Recipe) availablePlugins() []wire.MachinePlugin {
-	all := slices.Clone(r.stock.Plugins)
-	for _, b := range r.builds {
+	all := slices.Clone(r.stock.VendorPlugins)
+	for _, b := range r.pluginBuilds {
 		all = append(all, b.AsMachinePlugin())
 	}
 	return all
 }
 
-// RecipeWithAll returns the recipe with all plugins of this computer, except for the named ones.
-func (c *Composer) RecipeWithAll(goos, goarch string, except ...string) (Recipe, error) {
+// RecipeWithAllPlugins returns the recipe with all plugins of this computer, except for the named ones.
+func (c *Composer) RecipeWithAllPlugins(goos, goarch string, except ...string) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {
 		return r, err
@@ -112,7 +112,7 @@ func (c *Composer) RecipeWithAll(goos, goarch string, except ...string) (Recipe,
 
 	newest := map[string]wire.MachinePlugin{}
 	for _, p := range r.availablePlugins() {
-		if !slices.Contains(except, p.Name) && !artifact.NewerPlugin(newest[p.Name].Version, p.Version) {
+		if !slices.Contains(except, p.Name) && !artifact.IsNewerPluginVersion(newest[p.Name].Version, p.Version) {
 			newest[p.Name] = p
 		}
 	}
@@ -129,8 +129,8 @@ func (c *Composer) RecipeWithAll(goos, goarch string, except ...string) (Recipe,
 	return r, nil
 }
 
-// RecipeWithExactly returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
-func (c *Composer) RecipeWithExactly(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
+// RecipeWithExactPlugins returns the recipe with the given plugins and no others. It fails if this computer lacks one of these builds.
+func (c *Composer) RecipeWithExactPlugins(goos, goarch string, plugins []wire.MachinePlugin) (Recipe, error) {
 	r, err := c.newRecipe(goos, goarch)
 	if err != nil {
 		return r, err
@@ -156,7 +156,7 @@ func errMissingPlugin(wanted, other wire.MachinePlugin) error {
 	return fault.New(fault.Refused, artifact.CodePluginKept, "the machine has plugin %s, but this workstation %s", wanted, here)
 }
 
-func (r Recipe) isStock() bool { return slices.Equal(r.Plugins, r.stock.Plugins) }
+func (r Recipe) isStock() bool { return slices.Equal(r.Plugins, r.stock.VendorPlugins) }
 
 // Pack returns the artifact, which has no signature unless it is the stock artifact. That is enough to find out whether a
 // machine has it.
@@ -168,10 +168,10 @@ func (r Recipe) Pack() (*artifact.Artifact, error) {
 	for _, p := range r.Plugins {
 		key += " " + p.Name + " " + p.SHA256
 	}
-	return r.composer.packedCache.get(key, r.pack)
+	return r.composer.packedCache.get(key, r.packUncached)
 }
 
-func (r Recipe) pack() (*artifact.Artifact, error) {
+func (r Recipe) packUncached() (*artifact.Artifact, error) {
 	build, err := r.stock.UnpackInMemory()
 	if err != nil {
 		return nil, err
@@ -182,18 +182,18 @@ func (r Recipe) pack() (*artifact.Artifact, error) {
 		return nil, fmt.Errorf("cannot add plugins to %s: %w", r.stock.ArchivePath, err)
 	}
 
-	for _, p := range r.stock.Plugins {
+	for _, p := range r.stock.VendorPlugins {
 		if !r.HasPlugin(p.Name) {
 			delete(build.Files, artifact.PluginPrefix+p.Name)
 			locked = locked.Without(artifact.PluginPrefix + p.Name)
 		}
 	}
 
-	for _, b := range r.builds {
+	for _, b := range r.pluginBuilds {
 		if !slices.Contains(r.Plugins, b.AsMachinePlugin()) {
 			continue
 		}
-		if build.Files[b.LockEntry.FileName], err = r.composer.Catalog.ReadVerifiedBuild(b); err != nil {
+		if build.Files[b.LockEntry.FileName], err = r.composer.PluginCatalog.ReadVerifiedBuild(b); err != nil {
 			return nil, err
 		}
 		locked = locked.With(b.LockEntry)
@@ -206,8 +206,8 @@ func (r Recipe) pack() (*artifact.Artifact, error) {
 	return build.Pack()
 }
 
-// Signed returns the signed artifact. The stock artifact needs no key.
-func (r Recipe) Signed() (*artifact.Artifact, error) {
+// PackAndSign returns the signed artifact. The stock artifact needs no key.
+func (r Recipe) PackAndSign() (*artifact.Artifact, error) {
 	packed, err := r.Pack()
 	if err != nil || r.isStock() {
 		return packed, err

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// Save writes a composed artifact below the person's cache directory, and returns the path of its archive. An order brings
+// SaveToCache writes a composed artifact below the person's cache directory, and returns the path of its archive. An order brings
 // files, and a retry reads them again, so they stay for as long as an order can wait. Nothing else reads them.
-func Save(a *artifact.Artifact, cache string) (string, error) {
+func SaveToCache(a *artifact.Artifact, cache string) (string, error) {
 	parent := filepath.Join(cache, "artifacts")
 	entries, _ := os.ReadDir(parent)
 	for _, e := range entries {

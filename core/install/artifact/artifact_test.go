@@ -40,15 +40,15 @@ func sample(out string) Build {
 			Plugins: bytes.Repeat([]byte("p"), 100<<10),
 			Lock:    []byte("{}"),
 		},
-		Links: map[string]string{"fleet-probe-host": Plugins}}
+		Symlinks: map[string]string{"fleet-probe-host": Plugins}}
 }
 
 func TestBuildsAreReproducible(t *testing.T) {
 	k := key(t)
 	a, b := t.TempDir(), t.TempDir()
-	id1, err1 := sample(a).Write(k)
+	id1, err1 := sample(a).PackSignAndWrite(k)
 
-	id2, err2 := sample(b).Write(k)
+	id2, err2 := sample(b).PackSignAndWrite(k)
 	if err := errors.Join(err1, err2); err != nil || id1 != id2 {
 		t.Fatalf("Write: got id1 %v, error %v; want id1 %v and no error", id1, err, id2)
 	}
@@ -64,7 +64,7 @@ func TestBuildsAreReproducible(t *testing.T) {
 
 func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 	dir := t.TempDir()
-	if _, err := sample(dir).Write(key(t)); err != nil {
+	if _, err := sample(dir).PackSignAndWrite(key(t)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -97,7 +97,7 @@ func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 
 func TestSSHKeygenAcceptsSignature(t *testing.T) {
 	dir, k := t.TempDir(), key(t)
-	if _, err := sample(dir).Write(k); err != nil {
+	if _, err := sample(dir).PackSignAndWrite(k); err != nil {
 		t.Fatal(err)
 	}
 
@@ -130,14 +130,14 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	for name, spoil := range map[string]func(base string) error{
 		"":                       func(string) error { return nil },
 		"not signed":             func(b string) error { return os.Remove(b + ".json.sig") },
-		"not trusted":            func(b string) error { _, err := sample(filepath.Dir(b)).Write(key(t)); return err },
+		"not trusted":            func(b string) error { _, err := sample(filepath.Dir(b)).PackSignAndWrite(key(t)); return err },
 		"does not match":         func(b string) error { return appendTo(b+".json", "\n") },
 		"archive does not match": func(b string) error { return appendTo(b+".tar.gz", "x") },
 		"malformed":              func(b string) error { return os.WriteFile(b+".json.sig", []byte("x"), 0o600) },
 		"no such file":           func(b string) error { return os.Remove(b + ".tar.gz") },
 	} {
 		dir := t.TempDir()
-		if _, err := sample(dir).Write(k); err != nil {
+		if _, err := sample(dir).PackSignAndWrite(k); err != nil {
 			t.Fatal(err)
 		}
 
@@ -187,7 +187,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 	tier.Slow(t)
 	b := sample(t.TempDir())
 	b.OS, b.Arch = "darwin", "arm64"
-	if _, err := b.Write(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {
+	if _, err := b.PackSignAndWrite(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {
 		t.Fatalf(`Write: got %v, want an error containing "Mach-O"`, err)
 	}
 
@@ -218,7 +218,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 
 	for _, arch := range []string{"amd64", "arm64"} {
 		b.Arch, b.Files = arch, map[string][]byte{Agent: withoutUUID}
-		if _, err := b.Write(key(t)); err == nil || fault.Of(err).Code != "no_uuid" {
+		if _, err := b.PackSignAndWrite(key(t)); err == nil || fault.Of(err).Code != "no_uuid" {
 			t.Errorf("%s, without a UUID: %v", arch, err)
 		}
 	}
@@ -242,7 +242,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 
 func FuzzParseManifest(f *testing.F) {
 	dir := f.TempDir()
-	if _, err := sample(dir).Write(key(f)); err != nil {
+	if _, err := sample(dir).PackSignAndWrite(key(f)); err != nil {
 		f.Fatal(err)
 	}
 
@@ -258,7 +258,7 @@ func FuzzParseManifest(f *testing.F) {
 			return
 		}
 		for _, file := range m.Files {
-			if strings.ContainsAny(file.Path+file.Link, "/\x00\n") || strings.HasPrefix(file.Path, ".") {
+			if strings.ContainsAny(file.Path+file.LinkTarget, "/\x00\n") || strings.HasPrefix(file.Path, ".") {
 				t.Fatalf("%q leaves its directory", file.Path)
 			}
 		}

@@ -24,15 +24,15 @@ type Build struct {
 	OS, Arch string
 	Version  string
 	Files    map[string][]byte // name → content
-	Links    map[string]string // name of a symbolic link → name of a file
+	Symlinks map[string]string // name of a symbolic link → name of a file
 	OutDir   string            // output directory for the archive, manifest and signature
 }
 
 // epoch is the modification time of every file in the archive. A fixed time makes builds reproducible.
 var epoch = time.Unix(0, 0)
 
-// Write packs, signs and writes the artifact, and returns its content hash.
-func (b Build) Write(signer ssh.Signer) (id string, err error) {
+// PackSignAndWrite packs, signs and writes the artifact, and returns its content hash.
+func (b Build) PackSignAndWrite(signer ssh.Signer) (id string, err error) {
 	a, err := b.Pack()
 	if err != nil {
 		return "", err
@@ -58,8 +58,8 @@ func (b Build) Pack() (*Artifact, error) {
 		sum := sha256.Sum256(content)
 		m.Files = append(m.Files, File{Path: name, Mode: mode, Size: int64(len(content)), SHA256: hex.EncodeToString(sum[:])})
 	}
-	for name, to := range b.Links {
-		m.Files = append(m.Files, File{Path: name, Link: to})
+	for name, to := range b.Symlinks {
+		m.Files = append(m.Files, File{Path: name, LinkTarget: to})
 	}
 	sort.Slice(m.Files, func(i, j int) bool { return m.Files[i].Path < m.Files[j].Path })
 
@@ -68,7 +68,7 @@ func (b Build) Pack() (*Artifact, error) {
 		return nil, fmt.Errorf("cannot pack artifact: %w", err)
 	}
 	sum := sha256.Sum256(archive)
-	m.Archive = Archive{SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
+	m.Archive = ArchiveInfo{SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
 	manifest, err := m.Encode()
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (b Build) Pack() (*Artifact, error) {
 		return nil, fmt.Errorf("cannot build artifact: %w", err)
 	}
 	plugins := ParseContents(manifest, b.Files[Lock]).Plugins
-	return &Artifact{Manifest: m, ManifestBytes: manifest, ID: ID(manifest), Plugins: plugins, kind: b.Kind, archive: archive}, nil
+	return &Artifact{Manifest: m, ManifestBytes: manifest, ID: ID(manifest), VendorPlugins: plugins, kind: b.Kind, archiveBytes: archive}, nil
 }
 
 // SignedWith returns a copy of a packed artifact that has a signature.
@@ -98,11 +98,11 @@ func (a *Artifact) WriteFiles(dir string) error {
 
 	base := filepath.Join(dir, a.kind.BaseName(a.Manifest.OS, a.Manifest.Arch))
 	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
-	// refuses the files that an interrupted Write leaves behind.
+	// refuses the files that an interrupted PackSignAndWrite leaves behind.
 	for _, f := range []struct {
 		path string
 		b    []byte
-	}{{base + ".tar.gz", a.archive}, {base + ".json.sig", a.Signature}, {base + ".json", a.ManifestBytes}} {
+	}{{base + ".tar.gz", a.archiveBytes}, {base + ".json.sig", a.Signature}, {base + ".json", a.ManifestBytes}} {
 		if err := durable.WriteFile(f.path, f.b, 0o644); err != nil {
 			return fmt.Errorf("cannot write artifact: %w", err)
 		}
@@ -121,8 +121,8 @@ func (b Build) buildArchive(m *Manifest) ([]byte, error) {
 	w := tar.NewWriter(z)
 	for _, f := range m.Files {
 		h := &tar.Header{Name: f.Path, ModTime: epoch, Format: tar.FormatUSTAR, Uname: "root", Gname: "root"}
-		if f.Link != "" {
-			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, f.Link, 0o777
+		if f.LinkTarget != "" {
+			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, f.LinkTarget, 0o777
 		} else {
 			h.Typeflag, h.Size, h.Mode = tar.TypeReg, f.Size, int64(f.Mode)
 		}

@@ -25,19 +25,19 @@ import (
 // installed agent accept an untrusted artifact (R3).
 type Bundle struct {
 	Artifact *Artifact
-	// OtherArtifacts has the artifacts for further processors, with the same operating system. The script chooses one.
+	// OtherArchArtifacts has the artifacts for further processors, with the same operating system. The script chooses one.
 	// OpenBundle ignores them.
-	OtherArtifacts  []*Artifact
-	PlaneURL        string
-	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
-	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
-	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
-	// Team is the list that the signers come from, or nil.
-	Team *signerfile.TeamList
-	// ImageKey and GateFile are the files with the key of a disk image and with its join token or the gate token. They can be empty.
-	ImageKey, GateFile []byte
-	// Admission is the admission file of the one machine that the bundle is for, or nil.
-	Admission []byte
+	OtherArchArtifacts       []*Artifact
+	PlaneURL                 string
+	PlaneRootPin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
+	ArtifactSigners          Signers       // the keys whose artifacts the machine accepts
+	OrderAndStatementSigners []wire.Signer // the keys whose orders and statements the machine accepts
+	// TeamList is the list that the signers come from, or nil.
+	TeamList *signerfile.TeamList
+	// ImageKey and GateTokenFile are the files with the key of a disk image and with its join token or the gate token. They can be empty.
+	ImageKey, GateTokenFile []byte
+	// AdmissionFile is the admission file of the one machine that the bundle is for, or nil.
+	AdmissionFile []byte
 }
 
 //go:embed join.sh
@@ -61,7 +61,7 @@ type bundleFile struct {
 // Platforms returns the platforms that the bundle has an agent for, such as linux/amd64.
 func (b Bundle) Platforms() []string {
 	var names []string
-	for _, a := range append([]*Artifact{b.Artifact}, b.OtherArtifacts...) {
+	for _, a := range append([]*Artifact{b.Artifact}, b.OtherArchArtifacts...) {
 		names = append(names, a.Manifest.OS+"/"+a.Manifest.Arch)
 	}
 	return names
@@ -69,7 +69,7 @@ func (b Bundle) Platforms() []string {
 
 // Encode returns the content of the file. The same input always gives the same bytes.
 func (b Bundle) Encode() ([]byte, error) {
-	files, err := agentFiles("", b.Artifact)
+	files, err := artifactFiles("", b.Artifact)
 	if err != nil {
 		return nil, err
 	}
@@ -80,8 +80,8 @@ func (b Bundle) Encode() ([]byte, error) {
 		shared = append(shared, f.name)
 	}
 
-	for _, other := range b.OtherArtifacts {
-		more, err := agentFiles(other.Manifest.Arch+".", other)
+	for _, other := range b.OtherArchArtifacts {
+		more, err := artifactFiles(other.Manifest.Arch+".", other)
 		if err != nil {
 			return nil, err
 		}
@@ -95,33 +95,33 @@ func (b Bundle) Encode() ([]byte, error) {
 
 	script := strings.NewReplacer(
 		"@VERSION@", shellQuote(b.Artifact.Manifest.Version), "@PLATFORMS@", shellQuote(strings.Join(b.Platforms(), " ")),
-		"@PLANE@", shellQuote(b.PlaneURL), "@PIN@", shellQuote(b.Pin), "@SHARED@", shellQuote(strings.Join(shared, " ")),
+		"@PLANE@", shellQuote(b.PlaneURL), "@PIN@", shellQuote(b.PlaneRootPin), "@SHARED@", shellQuote(strings.Join(shared, " ")),
 		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(len(payload)),
 	).Replace(joinScript)
 
 	return append([]byte(script), payload...), nil
 }
 
-// agentFiles returns an artifact's files in the order that readBundle needs.
-func agentFiles(prefix string, a *Artifact) ([]bundleFile, error) {
+// artifactFiles returns an artifact's files in the order that readBundle needs.
+func artifactFiles(prefix string, a *Artifact) ([]bundleFile, error) {
 	archive, err := a.ReadArchive()
 	return []bundleFile{{prefix + ManifestFile, a.ManifestBytes}, {prefix + SignatureFile, a.Signature}, {prefix + bundleArchive, archive}}, err
 }
 
 // sharedFiles returns the files that every platform needs.
 func (b Bundle) sharedFiles() []bundleFile {
-	signers := signerfile.Format(b.Signers)
-	if b.Team != nil {
-		signers = b.Team.Format()
+	signers := signerfile.Format(b.OrderAndStatementSigners)
+	if b.TeamList != nil {
+		signers = b.TeamList.Format()
 	}
 
 	files := []bundleFile{
 		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
-		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.GateFile},
+		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.GateTokenFile},
 	}
 
-	if b.Admission != nil {
-		files = append(files, bundleFile{"admission", b.Admission})
+	if b.AdmissionFile != nil {
+		files = append(files, bundleFile{"admission", b.AdmissionFile})
 	}
 
 	return files
@@ -199,12 +199,12 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 		return nil, err
 	}
 
-	if a.archive, err = next(bundleArchive, a.Manifest.Archive.Size); err != nil {
+	if a.archiveBytes, err = next(bundleArchive, a.Manifest.Archive.Size); err != nil {
 		return nil, err
 	}
-	if err := a.checkArchive(path, bytes.NewReader(a.archive)); err != nil {
+	if err := a.checkArchive(path, bytes.NewReader(a.archiveBytes)); err != nil {
 		return nil, err
 	}
 
-	return a, a.readPlugins()
+	return a, a.loadVendorPlugins()
 }

@@ -20,7 +20,7 @@ func sampleBundle(t testing.TB) (Bundle, []byte) {
 	k, build := key(t), sample(t.TempDir())
 	build.Files[Agent] = []byte(
 		"#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n[ -z \"$INTERRUPT\" ] || kill -INT $PPID\nprintf '<%s>' \"$@\"; exit 4\n")
-	if _, err := build.Write(k); err != nil {
+	if _, err := build.PackSignAndWrite(k); err != nil {
 		t.Fatal(err)
 	}
 
@@ -29,7 +29,7 @@ func sampleBundle(t testing.TB) (Bundle, []byte) {
 		t.Fatal(err)
 	}
 
-	b := Bundle{Artifact: a, PlaneURL: awkwardURL, Pin: "sha256:00", ArtifactSigners: Signers{k.PublicKey()}}
+	b := Bundle{Artifact: a, PlaneURL: awkwardURL, PlaneRootPin: "sha256:00", ArtifactSigners: Signers{k.PublicKey()}}
 	content, err := b.Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -112,13 +112,13 @@ func runJoinScript(t *testing.T, content []byte, command string, exit int, words
 
 func TestJoinScriptWithAdmission(t *testing.T) {
 	b, _ := sampleBundle(t)
-	b.Admission = []byte("secret")
+	b.AdmissionFile = []byte("secret")
 	agentFor := func(goarch string) *Artifact {
 		k, build := key(t), sample(t.TempDir())
 		build.Arch = goarch
 		build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n" +
 			`for word; do [ "$last" != --admission ] || cat "$word"; last=$word; done; echo " for ` + goarch + `."; cat "${0%/*}/manifest.json"`)
-		if _, err := build.Write(k); err != nil {
+		if _, err := build.PackSignAndWrite(k); err != nil {
 			t.Fatal(err)
 		}
 
@@ -149,7 +149,7 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 		"help needs no secret": {nil, share + run + " --help", "Usage:", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b.OtherArtifacts = x.others
+			b.OtherArchArtifacts = x.others
 			content, err := b.Encode()
 			if err != nil {
 				t.Fatal(err)
@@ -166,7 +166,7 @@ func FuzzReadBundle(f *testing.F) {
 	f.Add([]byte("\n" + scriptEnd))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		a, err := readBundle("f", bytes.NewReader(in), b.ArtifactSigners)
-		if err == nil && (a.ID != b.Artifact.ID || ID(a.archive) != b.Artifact.Manifest.Archive.SHA256) {
+		if err == nil && (a.ID != b.Artifact.ID || ID(a.archiveBytes) != b.Artifact.Manifest.Archive.SHA256) {
 			t.Error("an artifact that nobody signed is accepted")
 		}
 	})

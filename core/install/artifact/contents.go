@@ -20,16 +20,16 @@ const MaxLockSize = 4 << 20
 
 // Contents is what an update compares: the agent's version, and the plugins of vendors.
 type Contents struct {
-	Version string
-	Plugins []wire.MachinePlugin // sorted by name
+	AgentVersion string
+	Plugins      []wire.MachinePlugin // sorted by name
 }
 
 // Contents returns the version and the plugins of the artifact.
-func (a *Artifact) Contents() Contents { return Contents{a.Manifest.Version, a.Plugins} }
+func (a *Artifact) Contents() Contents { return Contents{a.Manifest.Version, a.VendorPlugins} }
 
-// ContentsOf returns the contents that the plane reports for a machine.
-func ContentsOf(agent wire.MachineAgent) Contents {
-	c := Contents{Version: printable.Line(agent.Version)}
+// ReportedContents returns the contents that the plane reports for a machine.
+func ReportedContents(agent wire.MachineAgent) Contents {
+	c := Contents{AgentVersion: printable.Line(agent.Version)}
 	for _, p := range agent.Plugins {
 		p.Version = printable.Line(p.Version)
 		if p.Valid() {
@@ -41,20 +41,20 @@ func ContentsOf(agent wire.MachineAgent) Contents {
 
 // ReadContents returns the contents of an unpacked artifact, which are empty if dir has none. It verifies nothing.
 func ReadContents(dir string) Contents {
-	manifest, _ := ReadFile(filepath.Join(dir, ManifestFile), maxManifest)
-	lock, _ := ReadFile(filepath.Join(dir, Lock), MaxLockSize)
+	manifest, _ := ReadFileLimited(filepath.Join(dir, ManifestFile), maxManifest)
+	lock, _ := ReadFileLimited(filepath.Join(dir, Lock), MaxLockSize)
 	return ParseContents(manifest, lock)
 }
 
 // ParseContents reads an artifact's manifest and lock file. Each of them names the plugins, so a damaged file hides none.
 func ParseContents(manifest, lock []byte) Contents {
-	c := Contents{Plugins: lockedPlugins(lock)}
+	c := Contents{Plugins: vendorPluginsInLock(lock)}
 	if m, err := ParseManifest(manifest); err == nil {
 		locked := c
-		c = Contents{Version: printable.Line(m.Version)}
+		c = Contents{AgentVersion: printable.Line(m.Version)}
 		for _, f := range m.Files {
 			name, isPlugin := strings.CutPrefix(f.Path, PluginPrefix)
-			if isPlugin && f.Link == "" { // first-party plugins are links
+			if isPlugin && f.LinkTarget == "" { // first-party plugins are links
 				c.Plugins = append(c.Plugins, wire.MachinePlugin{Name: name, Version: locked.Plugin(name).Version, SHA256: f.SHA256})
 			}
 		}
@@ -64,8 +64,8 @@ func ParseContents(manifest, lock []byte) Contents {
 	return c
 }
 
-// lockedPlugins returns the vendors' plugins in a lock file. It does not use package lock, which would link gRPC into agentd.
-func lockedPlugins(lock []byte) (plugins []wire.MachinePlugin) {
+// vendorPluginsInLock returns the vendors' plugins in a lock file. It does not use package lock, which would link gRPC into agentd.
+func vendorPluginsInLock(lock []byte) (plugins []wire.MachinePlugin) {
 	var file struct {
 		Plugins []struct {
 			File        string `json:"file"`
@@ -104,15 +104,15 @@ func (c Contents) HasPlugin(name string) bool { return c.Plugin(name).Name != ""
 // String returns a text such as "1.4.0 with probe-acme 1.0.0".
 func (c Contents) String() string {
 	if len(c.Plugins) == 0 {
-		return c.Version
+		return c.AgentVersion
 	}
-	return c.Version + " with " + wire.FormatPlugins(c.Plugins)
+	return c.AgentVersion + " with " + wire.FormatPlugins(c.Plugins)
 }
 
 // Changes lists the differences between c and next. Another build of the same version of a plugin is a difference too.
 func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
-	if c.Version != next.Version {
-		changes = append(changes, wire.FieldChange{Field: "version", From: c.Version, To: next.Version})
+	if c.AgentVersion != next.AgentVersion {
+		changes = append(changes, wire.FieldChange{Field: "version", From: c.AgentVersion, To: next.AgentVersion})
 	}
 
 	var names []string
@@ -131,22 +131,22 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 	return changes
 }
 
-// NewerPlugin is like Newer for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
+// IsNewerPluginVersion is like Newer for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
 // compared as text in which numbers count by their value.
-func NewerPlugin(a, b string) bool {
+func IsNewerPluginVersion(a, b string) bool {
 	if versionPattern().MatchString(a) && versionPattern().MatchString(b) {
 		return Newer(a, b)
 	}
 	return nameset.CompareNatural(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
 }
 
-// AllowedLosses has the names of the plugins that a person allows an update to remove or to downgrade.
-type AllowedLosses struct {
+// AllowedPluginLosses has the names of the plugins that a person allows an update to remove or to downgrade.
+type AllowedPluginLosses struct {
 	Remove, Downgrade []string
 }
 
-// Check rejects a malformed name.
-func (l AllowedLosses) Check() error {
+// CheckNames rejects a malformed name.
+func (l AllowedPluginLosses) CheckNames() error {
 	for _, name := range slices.Concat(l.Remove, l.Downgrade) {
 		if !wire.IsMachinePluginName(name) {
 			return fault.Usagef("%q is not a valid name for a machine plugin", name).WithHint("use probe-NAME or service-NAME, as shown by fleet show")
@@ -155,8 +155,8 @@ func (l AllowedLosses) Check() error {
 	return nil
 }
 
-// Args returns the flags that pass the names to agentd update.
-func (l AllowedLosses) Args() (args []string) {
+// UpdateFlags returns the flags that pass the names to agentd update.
+func (l AllowedPluginLosses) UpdateFlags() (args []string) {
 	for _, name := range l.Remove {
 		args = append(args, "--remove-plugin", name)
 	}
@@ -171,7 +171,7 @@ const CodePluginKept = "plugin_kept"
 
 // CheckPluginsKept returns an error if a machine that goes from c to next loses a plugin, or gets an older version of a plugin,
 // without permission (R4). Nothing permits the removal of `manager`, the service manager that runs the agent.
-func (c Contents) CheckPluginsKept(next Contents, manager string, allowed AllowedLosses) error {
+func (c Contents) CheckPluginsKept(next Contents, manager string, allowed AllowedPluginLosses) error {
 	for _, p := range c.Plugins {
 		to := next.Plugin(p.Name)
 		switch {
@@ -182,7 +182,7 @@ func (c Contents) CheckPluginsKept(next Contents, manager string, allowed Allowe
 		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
 			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s from the machine", p).
 				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)
-		case to.Name != "" && NewerPlugin(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
+		case to.Name != "" && IsNewerPluginVersion(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
 			return fault.New(fault.Refused, CodePluginKept, "plugin %s would be downgraded to version %s", p, to.Version).
 				WithHint("install the newer plugin on your workstation, or update with --downgrade-plugin %s", p.Name)
 		}

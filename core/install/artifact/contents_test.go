@@ -16,11 +16,11 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 		return Contents{Plugins: []wire.MachinePlugin{{Name: "service-a", Version: version}}}
 	}
 
-	remove := AllowedLosses{Remove: []string{"service-a"}}
-	downgrade := AllowedLosses{Downgrade: []string{"service-a"}}
+	remove := AllowedPluginLosses{Remove: []string{"service-a"}}
+	downgrade := AllowedPluginLosses{Downgrade: []string{"service-a"}}
 	for _, c := range []struct {
 		from, to, manager string
-		allowed           AllowedLosses
+		allowed           AllowedPluginLosses
 		refused           bool
 	}{
 		{to: "1.0.0"},
@@ -31,7 +31,7 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 		{from: "2.0.0", to: "1.0.0", allowed: remove, refused: true},
 		{from: "2.0.0", to: "1.0.0", allowed: downgrade},
 		{from: "1.0.0", allowed: downgrade, refused: true},
-		{from: "1.0.0", allowed: AllowedLosses{Remove: []string{"probe-a"}}, refused: true},
+		{from: "1.0.0", allowed: AllowedPluginLosses{Remove: []string{"probe-a"}}, refused: true},
 		{from: "1.0.0", allowed: remove},
 		{from: "1.0.0", allowed: remove, manager: "a", refused: true},
 	} {
@@ -46,7 +46,7 @@ func TestCheckPluginsKept(t *testing.T) { // R4
 func filesWithProbe(t testing.TB) (manifest, lock []byte) {
 	lock = fmt.Appendf(nil, `{"plugins":[{"file":"fleet-probe-a","sha256":%q,"description":{"version":"2"}},{"file":"fleet-probe-host","sha256":%q}]}`,
 		ID([]byte("a")), ID(nil))
-	a, err := Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Links: map[string]string{Probes: Plugins, "fleet-probe-host": Plugins},
+	a, err := Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Symlinks: map[string]string{Probes: Plugins, "fleet-probe-host": Plugins},
 		Files: map[string][]byte{Agent: nil, Shim: nil, Plugins: nil, Lock: lock, "fleet-probe-a": []byte("a")}}.Pack()
 	if err != nil {
 		t.Fatal(err)

@@ -35,16 +35,16 @@ import (
 
 // Manifest describes one artifact. The signature covers its encoded bytes.
 type Manifest struct {
-	Schema  string  `json:"schema"` // wire.SchemaArtifact
-	Version string  `json:"version"`
-	OS      string  `json:"os"`   // as in GOOS
-	Arch    string  `json:"arch"` // as in GOARCH
-	Archive Archive `json:"archive"`
-	Files   []File  `json:"files"` // sorted by path
+	Schema  string      `json:"schema"` // wire.SchemaArtifact
+	Version string      `json:"version"`
+	OS      string      `json:"os"`   // as in GOOS
+	Arch    string      `json:"arch"` // as in GOARCH
+	Archive ArchiveInfo `json:"archive"`
+	Files   []File      `json:"files"` // sorted by path
 }
 
-// Archive describes the tar.gz file.
-type Archive struct {
+// ArchiveInfo describes the tar.gz file.
+type ArchiveInfo struct {
 	SHA256 string `json:"sha256"`
 	Size   int64  `json:"size"` // bytes
 }
@@ -52,11 +52,11 @@ type Archive struct {
 // File is one file in the version directory: a regular file with its hash, or a symbolic link to another file
 // in the directory.
 type File struct {
-	Path   string `json:"path"`           // a name without directories
-	Mode   uint32 `json:"mode,omitempty"` // permission bits
-	Size   int64  `json:"size,omitempty"` // bytes
-	SHA256 string `json:"sha256,omitempty"`
-	Link   string `json:"link,omitempty"` // the target of a symbolic link; links have no Mode, Size or SHA256
+	Path       string `json:"path"`           // a name without directories
+	Mode       uint32 `json:"mode,omitempty"` // permission bits
+	Size       int64  `json:"size,omitempty"` // bytes
+	SHA256     string `json:"sha256,omitempty"`
+	LinkTarget string `json:"link,omitempty"` // the target of a symbolic link; links have no Mode, Size or SHA256
 }
 
 // Names of the files in an artifact.
@@ -87,16 +87,16 @@ const (
 
 const serverPrefix = "fleet-server-"
 
-// KindOf returns the kind that the name of an artifact's file announces.
-func KindOf(file string) Kind {
+// KindOfFileName returns the kind that the name of an artifact's file announces.
+func KindOfFileName(file string) Kind {
 	if strings.HasPrefix(path.Base(file), serverPrefix) {
 		return ForServer
 	}
 	return ForMachine
 }
 
-// Programs returns the names of the programs that an artifact must contain.
-func (k Kind) Programs() []string {
+// RequiredPrograms returns the names of the programs that an artifact must contain.
+func (k Kind) RequiredPrograms() []string {
 	if k == ForServer {
 		return []string{Depotd, Planed}
 	}
@@ -188,21 +188,21 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 			return bad("invalid file name %q", f.Path)
 		case i > 0 && m.Files[i-1].Path >= f.Path:
 			return bad("the files are not sorted: %q is out of order", f.Path)
-		case f.Link == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o755 != 0):
+		case f.LinkTarget == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o755 != 0):
 			return bad("invalid hash, size or mode for file %q", f.Path)
-		case f.Link != "" && (f.SHA256 != "" || f.Size != 0 || f.Mode != 0):
+		case f.LinkTarget != "" && (f.SHA256 != "" || f.Size != 0 || f.Mode != 0):
 			return bad("the link %q must not have a hash, size or mode", f.Path)
 		}
-		seen[f.Path] = f.Link == ""
+		seen[f.Path] = f.LinkTarget == ""
 	}
 
 	for _, f := range m.Files {
-		if f.Link != "" && !seen[f.Link] {
+		if f.LinkTarget != "" && !seen[f.LinkTarget] {
 			return bad("the target of the link %q is not a file in the manifest", f.Path)
 		}
 	}
 
-	for _, name := range k.Programs() {
+	for _, name := range k.RequiredPrograms() {
 		if !seen[name] {
 			return bad("the file %s is missing", name)
 		}
@@ -242,7 +242,7 @@ func BaseName(goos, goarch string) string { return ForMachine.BaseName(goos, goa
 func (m *Manifest) ChecksumList() string {
 	var b strings.Builder
 	for _, f := range m.Files {
-		if f.Link == "" {
+		if f.LinkTarget == "" {
 			fmt.Fprintf(&b, "%s  %s\n", f.SHA256, f.Path)
 		}
 	}

@@ -30,7 +30,7 @@ func Newer(a, b string) bool {
 	}
 
 	// The order is: pre-release, release, commits after the release.
-	if c := releaseRank(x) - releaseRank(y); c != 0 {
+	if c := suffixRank(x) - suffixRank(y); c != 0 {
 		return c > 0
 	}
 	if x[4] != "" {
@@ -40,7 +40,7 @@ func Newer(a, b string) bool {
 	return comparePrerelease(x[5], y[5]) > 0
 }
 
-func releaseRank(v []string) int {
+func suffixRank(v []string) int {
 	switch {
 	case v[4] != "":
 		return 2
@@ -85,18 +85,18 @@ func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") =
 func HasNewer(dirs []string, version string) bool {
 	for _, p := range platforms {
 		goos, goarch, _ := strings.Cut(p, "/")
-		if FindNewer(dirs, goos, goarch, version) != "" {
+		if FindNewerVersion(dirs, goos, goarch, version) != "" {
 			return true
 		}
 	}
 	return false
 }
 
-// FindNewer returns the first version for a platform in the directories that is newer than the given version, or "". It does
+// FindNewerVersion returns the first version for a platform in the directories that is newer than the given version, or "". It does
 // not verify signatures.
-func FindNewer(dirs []string, goos, goarch, version string) string {
+func FindNewerVersion(dirs []string, goos, goarch, version string) string {
 	for _, dir := range dirs {
-		b, err := ReadFile(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
+		b, err := ReadFileLimited(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
 		if err != nil {
 			continue
 		}

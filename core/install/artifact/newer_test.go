@@ -36,7 +36,7 @@ func FuzzNewer(f *testing.F) {
 
 func TestOffersOnlyNewerArtifacts(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := sample(dir).Write(key(t)); err != nil {
+	if _, err := sample(dir).PackSignAndWrite(key(t)); err != nil {
 		t.Fatal(err)
 	}
 	for version, want := range map[string]bool{"0.9.0": true, "1.0.0": false, "1.0.1": false, "unknown": false} {

@@ -27,11 +27,11 @@ type Artifact struct {
 	ID            string // the content hash
 	SignedBy      string // fingerprint of the key that signed the manifest
 	ArchivePath   string // the path of the archive; "" for an artifact that is unpacked or in memory
-	// Plugins has the plugins of vendors, sorted by name.
-	Plugins []wire.MachinePlugin
+	// VendorPlugins has the plugins of vendors, sorted by name.
+	VendorPlugins []wire.MachinePlugin
 
 	kind            Kind
-	archive         []byte        // the verified archive, if it is in memory
+	archiveBytes    []byte        // the verified archive, if it is in memory
 	localSigningKey ssh.PublicKey // the key, if this process has signed the artifact
 }
 
@@ -81,7 +81,7 @@ func Open(manifest string, signers Signers) (*Artifact, error) {
 // Open reads a manifest, and verifies its signature and the hash of the archive in the
 // same directory.
 func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
-	a, err := k.openSigned(manifest, signers)
+	a, err := k.openVerifiedManifest(manifest, signers)
 	if err != nil {
 		return nil, err
 	}
@@ -98,27 +98,27 @@ func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
 		return nil, err
 	}
 
-	return a, a.readPlugins()
+	return a, a.loadVendorPlugins()
 }
 
-// OpenManifest is like Open, for an artifact that is already unpacked. The result has no archive.
+// OpenUnpacked is like Open, for an artifact that is already unpacked. The result has no archive.
 // The caller must compare the unpacked files with the manifest.
-func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
-	a, err := ForMachine.openSigned(manifest, signers)
+func OpenUnpacked(manifest string, signers Signers) (*Artifact, error) {
+	a, err := ForMachine.openVerifiedManifest(manifest, signers)
 	if err != nil {
 		return nil, err
 	}
-	a.Plugins = ReadContents(filepath.Dir(manifest)).Plugins
+	a.VendorPlugins = ReadContents(filepath.Dir(manifest)).Plugins
 	return a, nil
 }
 
-func (k Kind) openSigned(manifest string, signers Signers) (*Artifact, error) {
-	b, err := ReadFile(manifest, maxManifest)
+func (k Kind) openVerifiedManifest(manifest string, signers Signers) (*Artifact, error) {
+	b, err := ReadFileLimited(manifest, maxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
 
-	sig, err := ReadFile(manifest+".sig", maxSignature)
+	sig, err := ReadFileLimited(manifest+".sig", maxSignature)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, refusedError(manifest, "it is not signed")
 	}
@@ -158,10 +158,10 @@ func (a *Artifact) checkArchive(path string, archive io.Reader) error {
 
 // ReadArchive returns the verified content of the archive.
 func (a *Artifact) ReadArchive() ([]byte, error) {
-	if a.archive != nil {
-		return a.archive, nil
+	if a.archiveBytes != nil {
+		return a.archiveBytes, nil
 	}
-	b, err := ReadFile(a.ArchivePath, maxArchive)
+	b, err := ReadFileLimited(a.ArchivePath, maxArchive)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
 	}
@@ -171,8 +171,8 @@ func (a *Artifact) ReadArchive() ([]byte, error) {
 // OpenArchive returns the archive for an upload, after which the machine verifies it. The caller must call done().
 func (a *Artifact) OpenArchive() (_ *io.SectionReader, done func(), _ error) {
 	size := a.Manifest.Archive.Size
-	if a.archive != nil {
-		return io.NewSectionReader(bytes.NewReader(a.archive), 0, size), func() {}, nil
+	if a.archiveBytes != nil {
+		return io.NewSectionReader(bytes.NewReader(a.archiveBytes), 0, size), func() {}, nil
 	}
 	f, err := os.Open(a.ArchivePath)
 	if err != nil {
@@ -185,8 +185,8 @@ func refusedError(path, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, CodeRefused, "artifact refused: %s: "+format, append([]any{path}, args...)...)
 }
 
-// ReadFile reads a file. It fails if the file is longer than `limit` bytes.
-func ReadFile(path string, limit int64) ([]byte, error) {
+// ReadFileLimited reads a file. It fails if the file is longer than `limit` bytes.
+func ReadFileLimited(path string, limit int64) ([]byte, error) {
 	f, err := textfile.OpenInterruptible(path)
 	if err != nil {
 		return nil, err

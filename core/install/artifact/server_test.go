@@ -19,12 +19,12 @@ func TestServerArtifact(t *testing.T) {
 
 	dirs, trusted := []string{t.TempDir(), t.TempDir()}, Signers{key.PublicKey()}
 	build := Build{Kind: ForServer, OS: "linux", Arch: "arm64", Version: "1", OutDir: dirs[1], Files: map[string][]byte{Planed: []byte("plane")}}
-	if _, err := build.Write(key); err == nil {
+	if _, err := build.PackSignAndWrite(key); err == nil {
 		t.Error("packed an artifact without depotd")
 	}
 
 	build.Files[Depotd] = []byte("depot")
-	if _, err := build.Write(key); err != nil {
+	if _, err := build.PackSignAndWrite(key); err != nil {
 		t.Fatal(err)
 	}
 

@@ -69,9 +69,9 @@ func (s Signers) VerifyInNamespace(namespace string, message, armored []byte) (f
 	return "", fmt.Errorf("%w: %s", ErrUntrusted, ssh.FingerprintSHA256(sig.PublicKey))
 }
 
-// SignerOf verifies a signature with the key that it names, and returns that key's fingerprint. The caller decides whether
+// VerifyWithEmbeddedKey verifies a signature with the key that it names, and returns that key's fingerprint. The caller decides whether
 // the key counts.
-func SignerOf(namespace string, message, armored []byte) (fingerprint string, err error) {
+func VerifyWithEmbeddedKey(namespace string, message, armored []byte) (fingerprint string, err error) {
 	sig, err := sshsig.Unarmor(armored)
 	if err != nil {
 		return "", fmt.Errorf("malformed signature: %w", err)
@@ -130,7 +130,7 @@ func (s Signers) WithLocalKey(a *Artifact) Signers {
 
 // LoadSigners reads signers from a file. A missing file is treated as empty.
 func LoadSigners(path string) (Signers, error) {
-	b, err := ReadFile(path, maxManifest)
+	b, err := ReadFileLimited(path, maxManifest)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -18,7 +18,7 @@ func (a *Artifact) UnpackInMemory() (Build, error) {
 
 func (a *Artifact) unpackMatching(wanted func(name string) bool) (Build, error) {
 	m := a.Manifest
-	b := Build{Kind: a.kind, OS: m.OS, Arch: m.Arch, Version: m.Version, Files: map[string][]byte{}, Links: map[string]string{}}
+	b := Build{Kind: a.kind, OS: m.OS, Arch: m.Arch, Version: m.Version, Files: map[string][]byte{}, Symlinks: map[string]string{}}
 	archive, err := a.ReadArchive()
 	if err != nil {
 		return b, err
@@ -36,8 +36,8 @@ func (a *Artifact) unpackMatching(wanted func(name string) bool) (Build, error) 
 		}
 
 		switch {
-		case f.Link != "":
-			b.Links[f.Path] = f.Link
+		case f.LinkTarget != "":
+			b.Symlinks[f.Path] = f.LinkTarget
 		case wanted(f.Path):
 			content, err := io.ReadAll(io.LimitReader(files, f.Size))
 			if err != nil || ID(content) != f.SHA256 {
@@ -50,12 +50,12 @@ func (a *Artifact) unpackMatching(wanted func(name string) bool) (Build, error) 
 	return b, nil
 }
 
-// readPlugins sets a.Plugins. It unpacks the archive only if the manifest has a vendor's plugin.
-func (a *Artifact) readPlugins() error {
+// loadVendorPlugins sets a.Plugins. It unpacks the archive only if the manifest has a vendor's plugin.
+func (a *Artifact) loadVendorPlugins() error {
 	if len(ParseContents(a.ManifestBytes, nil).Plugins) == 0 {
 		return nil
 	}
 	b, err := a.unpackMatching(func(name string) bool { return name == Lock })
-	a.Plugins = ParseContents(a.ManifestBytes, b.Files[Lock]).Plugins
+	a.VendorPlugins = ParseContents(a.ManifestBytes, b.Files[Lock]).Plugins
 	return err
 }

@@ -25,7 +25,7 @@ func TestUnpackComparesFilesWithManifest(t *testing.T) { // R3
 		"other name":    {Path: Shim, Size: 5, SHA256: ID([]byte("agent"))},
 		"other content": {Path: Agent, Size: 5, SHA256: ID([]byte("other"))},
 	} {
-		a := &Artifact{Manifest: &Manifest{Files: []File{f}}, archive: archive.Bytes()}
+		a := &Artifact{Manifest: &Manifest{Files: []File{f}}, archiveBytes: archive.Bytes()}
 		if _, err := a.UnpackInMemory(); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
 		}

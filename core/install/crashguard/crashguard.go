@@ -63,13 +63,13 @@ func ResetCrashCount(data string) { os.Remove(filepath.Join(data, crashesLink)) 
 
 // Rollback is a change to the previous version that the script or an update has made.
 type Rollback struct {
-	Damaged        bool   // the program was damaged
-	ExitedInUpdate bool   // the version ended during its update; if neither is true, it kept crashing
-	From, To       string // the first digits of the content hashes of the versions
+	ProgramDamaged           bool   // the program was damaged
+	ExitedInUpdate           bool   // the version ended during its update; if neither is true, it kept crashing
+	FromIDPrefix, ToIDPrefix string // the first digits of the content hashes of the versions
 }
 
-// FormatExitRollback returns the content of RollbackLink after an update has left a version that did not keep running.
-func FormatExitRollback(from, to string) string { return fmt.Sprintf("ended %.12s %.12s", from, to) }
+// FormatRollbackRecord returns the content of RollbackLink after an update has left a version that did not keep running.
+func FormatRollbackRecord(from, to string) string { return fmt.Sprintf("ended %.12s %.12s", from, to) }
 
 // LastRollback returns the change that led to the current version, or nil. It removes the record of a change that a
 // later update or rollback has outdated.
@@ -88,5 +88,5 @@ func LastRollback(data string) *Rollback {
 		return nil
 	}
 
-	return &Rollback{Damaged: words[0] == "damaged", ExitedInUpdate: words[0] == "ended", From: words[1], To: words[2]}
+	return &Rollback{ProgramDamaged: words[0] == "damaged", ExitedInUpdate: words[0] == "ended", FromIDPrefix: words[1], ToIDPrefix: words[2]}
 }

@@ -107,7 +107,7 @@ func TestFifthCrashReturnsToPreviousVersion(t *testing.T) { // R29
 			t.Errorf("%v: automatic updates skip %q, want the version that crashed", how, m.held())
 		}
 
-		want := Rollback{From: m.newer[:12], To: m.older[:12]}
+		want := Rollback{FromIDPrefix: m.newer[:12], ToIDPrefix: m.older[:12]}
 		if got := LastRollback(m.data); got == nil || *got != want {
 			t.Errorf("%v: got %+v, want %+v", how, got, want)
 		}
@@ -181,7 +181,7 @@ func TestDamagedProgramIsLeftAtOnce(t *testing.T) { // R29
 			damage(m)
 			m.guard("starting")
 			m.wantCurrent(m.older)
-			if r := LastRollback(m.data); r == nil || !r.Damaged || m.held() != "" {
+			if r := LastRollback(m.data); r == nil || !r.ProgramDamaged || m.held() != "" {
 				t.Errorf("got %+v and the hold %q, want a damaged version that an update may repair", r, m.held())
 			}
 		})

@@ -154,12 +154,12 @@ func Try(ctx context.Context, data string) error {
 // Release frees the lock that Try took. Only the holder may call it.
 func Release(data string) error { return os.Remove(filepath.Join(data, File)) }
 
-// waitTimeout is how long Wait waits for the holder to release the lock.
+// waitTimeout is how long RetryWhileHeld waits for the holder to release the lock.
 const waitTimeout = 2 * time.Minute
 
-// Wait calls try() every second while another process holds the lock, for up to two minutes. It calls onWait()
+// RetryWhileHeld calls try() every second while another process holds the lock, for up to two minutes. It calls onWait()
 // once, before the first delay.
-func Wait(ctx context.Context, try func() error, onWait func()) error {
+func RetryWhileHeld(ctx context.Context, try func() error, onWait func()) error {
 	end := time.Now().Add(waitTimeout)
 	for attempt := 1; ; attempt++ {
 		err := try()

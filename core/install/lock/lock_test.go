@@ -55,7 +55,7 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 		t.Errorf("a second shell got %d while the first lives; want 90", code)
 	}
 
-	// The first shell ends and stays a zombie until Wait, as in a container whose
+	// The first shell ends and stays a zombie until RetryWhileHeld, as in a container whose
 	// process 1 does not reap.
 	stdin.Close()
 	if _, err := io.Copy(io.Discard, stdout); err != nil {

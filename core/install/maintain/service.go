@@ -35,7 +35,7 @@ const (
 	stepTimeout = 30 * time.Minute
 )
 
-// ServiceMain runs the service step (see steps.ServiceVerb), prints a steps.ServiceOutcome, and returns the exit code.
+// ServiceStepMain runs the service step (see steps.ServiceVerb), prints a steps.ServiceOutcome, and returns the exit code.
 // It appends its log to the writer that openLog returns for the data directory. Installers of other versions run it, so
 // its arguments must stay compatible. The actions are:
 //
@@ -44,26 +44,26 @@ const (
 //	catch-up        for the agent, if the files may not be those of its version
 //	watch           the main process of the recovery service
 //	recover         undoes an interrupted change
-func ServiceMain(args []string, version string, openLog func(data string) io.Writer, stdout, stderr io.Writer) int {
-	var step steps.ServiceStep
+func ServiceStepMain(args []string, version string, openLog func(data string) io.Writer, stdout, stderr io.Writer) int {
+	var step steps.LocalServiceStep
 	var req steps.ServiceRequest
 	f := flag.NewFlagSet(steps.ServiceVerb, flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&step.Dirs.Data, "data", "", "absolute path of the agent's data `directory`")
 	f.StringVar(&step.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
-	f.StringVar(&req.Manager, "manager", "", "switch to the service manager with this `name`")
+	f.StringVar(&req.SwitchToManager, "manager", "", "switch to the service manager with this `name`")
 	f.BoolVar(&req.Unattended, "unattended", false, "change nothing without a recovery service")
-	f.BoolVar(&req.Overwrite, "overwrite", false, "replace edited files, and keep backups")
+	f.BoolVar(&req.OverwriteEdits, "overwrite", false, "replace edited files, and keep backups")
 	f.BoolVar(&step.RetryFailed, "retry", false, "catch up even if an earlier attempt failed")
 	if f.Parse(args) != nil || !filepath.IsAbs(step.Dirs.Data) || !filepath.IsAbs(step.Dirs.Runtime) {
 		return fault.Usage
 	}
 
 	if f.Arg(0) == "watch" {
-		return recoverAfterStep(step, stderr)
+		return awaitStepThenRecover(step, stderr)
 	}
 
-	req.Version = f.Arg(1)
+	req.VersionID = f.Arg(1)
 	// The step must finish even if its caller or the agent is stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGINT, syscall.SIGTERM)
 	dropFleetVariables()
@@ -71,7 +71,7 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: logTo})
 	step.Notef = func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }
 
-	step.LaunchFrom = func(ctx context.Context, id, name string) (osservice.Manager, error) {
+	step.LaunchVersionPlugin = func(ctx context.Context, id, name string) (osservice.ManagerPlugin, error) {
 		plugins := osservice.PluginsIn(artifact.VersionDir(step.Dirs.Data, id), step.Dirs.Data, version, logTo)
 		return osservice.LaunchFunc(plugins)(ctx, name)
 	}
@@ -80,13 +80,13 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 
-	outcome, err := runStep(ctx, step, f.Arg(0), req)
+	outcome, err := runServiceAction(ctx, step, f.Arg(0), req)
 	switch {
 	case err != nil:
 		outcome.Error = err.Error()
 		log.Error("cannot update the service files", "error", err)
-	case outcome.Outdated != nil:
-		log.Warn(outcome.Outdated.Detail)
+	case outcome.OutdatedWarning != nil:
+		log.Warn(outcome.OutdatedWarning.Detail)
 	case outcome.Applied:
 		log.Info("restarted the agent with new service files")
 	}
@@ -95,14 +95,14 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	return fault.OK
 }
 
-func runStep(ctx context.Context, step steps.ServiceStep, action string, req steps.ServiceRequest) (steps.ServiceOutcome, error) {
+func runServiceAction(ctx context.Context, step steps.LocalServiceStep, action string, req steps.ServiceRequest) (steps.ServiceOutcome, error) {
 	if action == "catch-up" {
 		if pending, err := step.LockIfPending(ctx); !pending {
 			return steps.ServiceOutcome{}, err
 		}
 	}
 
-	held, err := lockStep(ctx, step.Dirs.Data)
+	held, err := lockServiceStep(ctx, step.Dirs.Data)
 	if err != nil {
 		return steps.ServiceOutcome{}, err
 	}
@@ -116,14 +116,14 @@ func runStep(ctx context.Context, step steps.ServiceStep, action string, req ste
 	case "catch-up":
 		return step.ApplyPending(ctx)
 	case "recover":
-		return steps.ServiceOutcome{}, step.Recover(ctx)
+		return steps.ServiceOutcome{}, step.UndoInterruptedChange(ctx)
 	}
 
 	return steps.ServiceOutcome{}, fault.Usagef("unknown action %q", action)
 }
 
-// lockStep waits until no other process runs the step. Closing the file releases the lock.
-func lockStep(ctx context.Context, data string) (*os.File, error) {
+// lockServiceStep waits until no other process runs the step. Closing the file releases the lock.
+func lockServiceStep(ctx context.Context, data string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(data, stepLockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
@@ -146,9 +146,9 @@ func dropFleetVariables() {
 	}
 }
 
-// recoverAfterStep waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
+// awaitStepThenRecover waits for the step to exit, and then starts the action "recover". A step that finishes stops this process first.
 // The action runs in a process of its own, because it removes this service.
-func recoverAfterStep(step steps.ServiceStep, stderr io.Writer) int {
+func awaitStepThenRecover(step steps.LocalServiceStep, stderr io.Writer) int {
 	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" { // see sd_notify(3)
 		if conn, err := net.Dial("unixgram", socket); err == nil {
 			io.WriteString(conn, "READY=1")
@@ -167,7 +167,7 @@ func recoverAfterStep(step steps.ServiceStep, stderr io.Writer) int {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 
-	held, err := lockStep(ctx, step.Dirs.Data)
+	held, err := lockServiceStep(ctx, step.Dirs.Data)
 	if err != nil {
 		return fault.OK
 	}

@@ -33,22 +33,22 @@ func (s *Service) supportsBoot(ctx context.Context) bool {
 	return marked
 }
 
-// RecordBootSupport writes the marker if the service starts at boot. After a failure, the next update tries again.
-func (s *Service) RecordBootSupport(ctx context.Context) {
+// WriteBootMarker writes the marker if the service starts at boot. After a failure, the next update tries again.
+func (s *Service) WriteBootMarker(ctx context.Context) {
 	if s.supportsBoot(ctx) {
 		return
 	}
 	if st, err := s.Manager.Status(ctx, s.Host, s.Spec); err == nil && st.AtBoot {
-		s.writePrivate(ctx, s.bootMarkerPath(), []byte("yes\n"))
+		s.writeDataFile(ctx, s.bootMarkerPath(), []byte("yes\n"))
 	}
 }
 
-// Disabled reports whether an administrator turned off the start at boot, and whether the service is also down.
-func (s *Service) Disabled(ctx context.Context) (disabled, down bool) {
+// DisabledStatus reports whether an administrator turned off the start at boot, and whether the service is also down.
+func (s *Service) DisabledStatus(ctx context.Context) (disabled, down bool) {
 	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
 	isRegistered := err == nil && st.State != sdk.StateAbsent && st.State != sdk.StateUnknown
 	// An unproven change may have been interrupted before it enabled the service.
-	if !isRegistered || st.AtBoot || s.State.Unproven || !s.supportsBoot(ctx) {
+	if !isRegistered || st.AtBoot || s.FilesState.FilesUnproven || !s.supportsBoot(ctx) {
 		return false, false
 	}
 	return true, st.State == sdk.StateStopped || st.State == sdk.StateFailed

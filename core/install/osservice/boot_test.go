@@ -10,7 +10,7 @@ import (
 
 // reportingManager has only a name and a status.
 type reportingManager struct {
-	Manager
+	ManagerPlugin
 	name   string
 	status sdk.Status
 }
@@ -67,10 +67,10 @@ func TestDisabledNeedsMoreThanAtBoot(t *testing.T) { // R29
 		host := &oneFileHost{exit: c.crontabExit}
 		s := &Service{Host: host, WriteFile: host.write, Spec: sdk.Spec{DataDir: "/data"}}
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{AtBoot: c.wasAtBoot}}
-		s.RecordBootSupport(t.Context())
+		s.WriteBootMarker(t.Context())
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{State: c.state, AtBoot: c.atBoot}}
-		s.State.Unproven = c.unproven
-		if disabled, down := s.Disabled(t.Context()); disabled != c.disabled || down != c.down {
+		s.FilesState.FilesUnproven = c.unproven
+		if disabled, down := s.DisabledStatus(t.Context()); disabled != c.disabled || down != c.down {
 			t.Errorf("%s: got disabled %t and down %t", name, disabled, down)
 		}
 	}

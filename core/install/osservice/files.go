@@ -35,11 +35,11 @@ func (s *Service) IsRegisteredAs(rec *wire.ServiceRecord) bool {
 		return false
 	}
 	sameDirs := rec.DataDir == s.Spec.DataDir && rec.RuntimeDir == s.Spec.RuntimeDir
-	return sameDirs && rec.Account == s.Spec.User && RecordedName(rec.DataDir, rec) == s.Spec.Name
+	return sameDirs && rec.Account == s.Spec.User && RecordedServiceName(rec.DataDir, rec) == s.Spec.Name
 }
 
-// ReadFile returns the content of a service file, or nil if it is missing.
-func ReadFile(ctx context.Context, h sdk.Host, f sdk.File) ([]byte, error) {
+// ReadServiceFile returns the content of a service file, or nil if it is missing.
+func ReadServiceFile(ctx context.Context, h sdk.Host, f sdk.File) ([]byte, error) {
 	content, _, err := h.ReadFile(ctx, f.Path, sdk.MaxRead)
 	if errors.Is(err, sdk.ErrDenied) && f.Owner == "root" {
 		if r, rootErr := h.Run(ctx, sdk.Command{Argv: []string{"cat", f.Path}, AsRoot: true, Limit: sdk.MaxRead}); rootErr == nil && r.Exit == 0 {
@@ -59,7 +59,7 @@ func (s *Service) FilesDiffer(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	for _, f := range rendered.Files {
-		if have, err := ReadFile(ctx, s.Host, f); err != nil || !bytes.Equal(have, f.Content) {
+		if have, err := ReadServiceFile(ctx, s.Host, f); err != nil || !bytes.Equal(have, f.Content) {
 			return true, err
 		}
 	}
@@ -70,13 +70,13 @@ func (s *Service) FilesDiffer(ctx context.Context) (bool, error) {
 // service change only through a step that can undo the change (see package steps), so there it only adds missing ones.
 func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered bool) (changed bool, kept []string, err error) {
 	for _, f := range files {
-		if registered || len(s.State.Written) > 0 {
-			have, err := ReadFile(ctx, s.Host, f)
+		if registered || len(s.FilesState.WrittenFiles) > 0 {
+			have, err := ReadServiceFile(ctx, s.Host, f)
 			if err != nil {
 				return changed, kept, err
 			}
 			differs := len(have) > 0 && !bytes.Equal(have, f.Content)
-			if differs && (registered || s.State.IsEdited(f.Path, have)) {
+			if differs && (registered || s.FilesState.IsEdited(f.Path, have)) {
 				kept = append(kept, f.Path)
 				continue
 			}
@@ -92,9 +92,9 @@ func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered b
 	return changed, kept, nil
 }
 
-// WriteGuard writes the script that the service runs around the agent. A change needs no restart.
-func (s *Service) WriteGuard(ctx context.Context) error {
-	return s.writePrivate(ctx, agentpath.CrashGuardFile, crashguard.Script)
+// WriteCrashGuard writes the script that the service runs around the agent. A change needs no restart.
+func (s *Service) WriteCrashGuard(ctx context.Context) error {
+	return s.writeDataFile(ctx, agentpath.CrashGuardFile, crashguard.Script)
 }
 
 // WriteRecord writes the service record.
@@ -103,16 +103,16 @@ func (s *Service) WriteRecord(ctx context.Context, rec wire.ServiceRecord) error
 	if err != nil {
 		return err
 	}
-	return s.writePrivate(ctx, agentpath.ServiceFile, append(b, '\n'))
+	return s.writeDataFile(ctx, agentpath.ServiceFile, append(b, '\n'))
 }
 
-func (s *Service) writePrivate(ctx context.Context, name string, content []byte) error {
+func (s *Service) writeDataFile(ctx context.Context, name string, content []byte) error {
 	_, err := s.WriteFile(ctx, sdk.File{Path: path.Join(s.Spec.DataDir, name), Mode: 0o600, Content: content})
 	return err
 }
 
-// Hashes returns the entries for servicestate.State.Written.
-func Hashes(files []sdk.File) (all []servicestate.FileHash) {
+// FileHashes returns the entries for servicestate.State.WrittenFiles.
+func FileHashes(files []sdk.File) (all []servicestate.FileHash) {
 	for _, f := range files {
 		all = append(all, servicestate.HashFile(f.Path, f.Content))
 	}

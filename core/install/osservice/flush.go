@@ -23,10 +23,10 @@ while read -r source dir type options _; do
 done </proc/self/mounts
 sync -f -- / "$@" 2>/dev/null || sync`
 
-// Flush writes to disk what fleet and the service manager have changed for the service (R6). It flushes whole file
+// SyncFileSystems writes to disk what fleet and the service manager have changed for the service (R6). It flushes whole file
 // systems, because only the service manager knows where it keeps a link, a linger file or a crontab. A plugin
 // therefore needs no flush of its own.
-func Flush(ctx context.Context, h sdk.Host) error {
+func SyncFileSystems(ctx context.Context, h sdk.Host) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 
@@ -37,7 +37,7 @@ func Flush(ctx context.Context, h sdk.Host) error {
 
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", flushScript, "sh", facts.Home, facts.DataDir}})
 	if err == nil && r.Exit != 0 {
-		err = errors.New(lastBytes(r.Stderr))
+		err = errors.New(outputTail(r.Stderr))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot flush the machine's disks: %w", err)

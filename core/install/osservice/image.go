@@ -19,22 +19,22 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// ImageVerb is the argument that makes fleet-plugins run ImageMain.
+// ImageVerb is the argument that makes fleet-plugins run PrepareImageMain.
 const ImageVerb = "prepare-image"
 
-// ImageMain writes the files that root's agent needs outside its data directory, while a disk image is built. The
+// PrepareImageMain writes the files that root's agent needs outside its data directory, while a disk image is built. The
 // registration at the first boot then finds them unchanged, so /etc can be read-only. It returns an exit code.
 //
 // It calls the service manager directly, because a chroot has neither /proc nor a place for the sockets of plugins.
-func ImageMain(m sdk.ServiceManager, stderr io.Writer) int {
-	if err := writeSystemFiles(context.Background(), m); err != nil {
+func PrepareImageMain(m sdk.ServiceManager, stderr io.Writer) int {
+	if err := writeImageServiceFiles(context.Background(), m); err != nil {
 		fmt.Fprintln(stderr, err)
 		return 1
 	}
 	return 0
 }
 
-func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
+func writeImageServiceFiles(ctx context.Context, m sdk.ServiceManager) error {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 		return err
 	}
 
-	rendered, err := m.Render(ctx, facts, Spec(dirs, agentpath.ScopeSystem, "root"))
+	rendered, err := m.Render(ctx, facts, AgentSpec(dirs, agentpath.ScopeSystem, "root"))
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 		if strings.HasPrefix(f.Path, dirs.Data+"/") {
 			continue
 		}
-		if _, err := replaceFile(ctx, f); err != nil {
+		if _, err := replaceFileIfChanged(ctx, f); err != nil {
 			return err
 		}
 	}
@@ -62,12 +62,12 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 	return nil
 }
 
-// JoinVerb is the argument that makes fleet-plugins run JoinMain.
+// JoinVerb is the argument that makes fleet-plugins run JoinServiceMain.
 const JoinVerb = "join-service"
 
-// JoinMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
+// JoinServiceMain manages the first-boot service of a disk image through a vendor's plugin, and returns an exit code. The
 // arguments are an action (add, start or remove), the plugin's name and directory, and the directory of firstboot.sh.
-func JoinMain(args []string, version string, stderr io.Writer) int {
+func JoinServiceMain(args []string, version string, stderr io.Writer) int {
 	if len(args) != 4 {
 		return fault.Usage
 	}
@@ -91,7 +91,7 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 	return fault.OK
 }
 
-func manageJoinService(ctx context.Context, m Manager, action, home string) error {
+func manageJoinService(ctx context.Context, m ManagerPlugin, action, home string) error {
 	facts, err := localhost.GatherFacts()
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func manageJoinService(ctx context.Context, m Manager, action, home string) erro
 
 	facts.Phase = sdk.PhaseChange
 	facts.Scope = sdk.ScopeSystem
-	s := &Service{Manager: m, Host: &localhost.Host{HostFacts: facts}, WriteFile: replaceFile}
+	s := &Service{Manager: m, Host: &localhost.Host{HostFacts: facts}, WriteFile: replaceFileIfChanged}
 	found, err := m.Detect(ctx, s.Host)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func manageJoinService(ctx context.Context, m Manager, action, home string) erro
 // checkRemovable fails on a read-only /etc.
 func checkRemovable(files []sdk.File) error {
 	for _, f := range files {
-		if err := unix.Access(nearestExisting(filepath.Dir(f.Path)), unix.W_OK); err != nil {
+		if err := unix.Access(nearestExistingPath(filepath.Dir(f.Path)), unix.W_OK); err != nil {
 			return fmt.Errorf("cannot remove %s: %w", f.Path, err)
 		}
 	}

@@ -20,12 +20,12 @@ import (
 // Systemd is the name of the plugin for systemd.
 const Systemd = "systemd"
 
-func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
+func perHostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
 
-// RecordedName returns the registered service name for the installation in `data`. rec can be nil.
-func RecordedName(data string, rec *wire.ServiceRecord) string {
-	if rec != nil && agentpath.IsPerHostDir(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
-		return hostServiceName(data)
+// RecordedServiceName returns the registered service name for the installation in `data`. rec can be nil.
+func RecordedServiceName(data string, rec *wire.ServiceRecord) string {
+	if rec != nil && agentpath.IsPerHostDir(data) && strings.Contains(rec.Unit, perHostServiceName(data)) {
+		return perHostServiceName(data)
 	}
 	return serviceName
 }
@@ -40,11 +40,11 @@ for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "
 
 const exitUnitTaken = 90
 
-// ResolveName sets Spec.Name to a name that no other installation uses. Call it before the service
+// ChooseUniqueName sets Spec.Name to a name that no other installation uses. Call it before the service
 // files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
-func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
+func (s *Service) ChooseUniqueName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
 	data := s.Spec.DataDir
-	s.Spec.Name = RecordedName(data, rec)
+	s.Spec.Name = RecordedServiceName(data, rec)
 	if s.Spec.Name != serviceName || !agentpath.IsPerHostDir(data) {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.Service
 	}
 
 	if others.Exit == exitUnitTaken && s.Manager.Description().Name == Systemd {
-		s.Spec.Name = hostServiceName(data)
+		s.Spec.Name = perHostServiceName(data)
 		return nil
 	}
 
@@ -78,7 +78,7 @@ func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.Service
 		return err
 	}
 
-	s.Spec.Name = hostServiceName(data)
+	s.Spec.Name = perHostServiceName(data)
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (s *Service) RegisteredUnit(ctx context.Context) (string, error) {
 
 func (s *Service) anyMentionsDataDir(ctx context.Context, files []sdk.File) (bool, error) {
 	for _, f := range files {
-		have, err := ReadFile(ctx, s.Host, f)
+		have, err := ReadServiceFile(ctx, s.Host, f)
 		if err != nil {
 			return false, err
 		}
@@ -121,7 +121,7 @@ func mentionsDataDir(file []byte, data string) bool {
 	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"))
 }
 
-// NamesOtherInstallation reports whether a service file in a home directory starts another agent than the one in `data`.
-func NamesOtherInstallation(file []byte, data string) bool {
+// StartsOtherInstallation reports whether a service file in a home directory starts another agent than the one in `data`.
+func StartsOtherInstallation(file []byte, data string) bool {
 	return agentpath.IsPerHostDir(data) && bytes.Contains(file, []byte("fleet-agent/")) && !mentionsDataDir(file, data)
 }

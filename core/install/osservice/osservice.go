@@ -143,7 +143,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		},
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
-		NoManagerHint: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
+		NoSystemManagerHint: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
 
 	m, found, err := l.LaunchBest(ctx, managers, o.scope)
 	if err != nil {
@@ -152,22 +152,22 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	defer m.Close()
 
 	h.HostFacts.ServiceManager = m.Description().Name
-	s := &Service{Manager: m, Detection: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.HostFacts.User), WriteFile: replaceFile, State: servicestate.Read(o.dirs.Data)}
+	s := &Service{Manager: m, Detection: &found, Host: h, Spec: AgentSpec(o.dirs, o.scope, h.HostFacts.User), WriteFile: replaceFileIfChanged, FilesState: servicestate.Read(o.dirs.Data)}
 	s.Spec.Details = found.Details
-	if s.State.Details != nil && !switches {
-		s.Spec.Details = s.State.Details
+	if s.FilesState.DetectionDetails != nil && !switches {
+		s.Spec.Details = s.FilesState.DetectionDetails
 	}
 	if o.checkOnly {
-		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.HostFacts, s.Spec)
+		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkCanCreateFiles(ctx, m, h.HostFacts, s.Spec)
 	}
 
-	if err := s.ResolveName(ctx, h, record); err != nil {
+	if err := s.ChooseUniqueName(ctx, h, record); err != nil {
 		return wire.Registered{}, err
 	}
 
-	doc, err := register(ctx, s, filepath.Base(c.SearchDirs[0].Path), record)
+	doc, err := registerAndStart(ctx, s, filepath.Base(c.SearchDirs[0].Path), record)
 	doc.Caveats = append(doc.Caveats, warnings...)
-	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
+	flushErr := SyncFileSystems(ctx, h) // also after a failure, because the service stays registered
 	return doc, cmp.Or(err, flushErr)
 }
 
@@ -203,30 +203,30 @@ func PluginSocketDir(data string) string {
 	return "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
 }
 
-// register registers the service and starts it, unless a person stopped it.
-func register(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.Registered, error) {
+// registerAndStart registers the service and starts it, unless a person stopped it.
+func registerAndStart(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.Registered, error) {
 	r, err := s.Register(ctx, version, before)
-	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.StopsAtLogout}
+	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.LingerBlocker}
 	if err != nil {
 		return doc, err
 	}
 
-	if doc.Stopped, err = latchExists(s.Spec.Latch); err != nil || doc.Stopped {
+	if doc.Stopped, err = stopLatchExists(s.Spec.Latch); err != nil || doc.Stopped {
 		return doc, err
 	}
 
 	switch {
 	case r.PreviousStatus.State != sdk.StateRunning:
 		s.Start(ctx)
-	case r.Changed:
+	case r.FilesChanged:
 		s.runCapturingOutput(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
 	}
 
 	return doc, s.AwaitRunning(ctx)
 }
 
-// latchExists reports whether a person has stopped the agent, that is, whether the latch file exists.
-func latchExists(latch string) (bool, error) {
+// stopLatchExists reports whether a person has stopped the agent, that is, whether the latch file exists.
+func stopLatchExists(latch string) (bool, error) {
 	_, err := os.Lstat(latch)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -237,8 +237,8 @@ func latchExists(latch string) (bool, error) {
 	return true, nil
 }
 
-// replaceFile replaces a file atomically.
-func replaceFile(_ context.Context, f sdk.File) (changed bool, err error) {
+// replaceFileIfChanged replaces a file atomically.
+func replaceFileIfChanged(_ context.Context, f sdk.File) (changed bool, err error) {
 	if f.Owner == "root" && os.Geteuid() != 0 {
 		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)
 	}

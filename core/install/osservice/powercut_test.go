@@ -17,7 +17,7 @@ func TestFilesOfServiceManagerAreFlushed(t *testing.T) { // R6
 		}
 
 		h := &localhost.Host{HostFacts: sdk.Facts{Phase: sdk.PhaseChange, Home: dir, DataDir: dir}}
-		if err := Flush(t.Context(), h); err != nil {
+		if err := SyncFileSystems(t.Context(), h); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/unit")

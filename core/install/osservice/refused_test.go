@@ -25,7 +25,7 @@ func TestNoManagerSaysWhy(t *testing.T) {
 
 func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	launcher := Launcher{Launch: func(context.Context, string) (Manager, error) {
+	launcher := Launcher{Launch: func(context.Context, string) (ManagerPlugin, error) {
 		interrupt()
 		return nil, errors.New("the plugin exited")
 	}}
@@ -37,7 +37,7 @@ func TestInterruptIsNotReportedAsMissingManager(t *testing.T) {
 
 // detecting is a service manager that only answers Detect.
 type detecting struct {
-	Manager
+	ManagerPlugin
 	err error
 }
 
@@ -49,9 +49,9 @@ func (detecting) Close() error                 { return nil }
 
 func TestFailedDetectIsNamed(t *testing.T) {
 	var warning string
-	managers := map[string]Manager{"acme": detecting{err: errors.New("panic: a bug")}, "plain": detecting{}}
+	managers := map[string]ManagerPlugin{"acme": detecting{err: errors.New("panic: a bug")}, "plain": detecting{}}
 	launcher := Launcher{
-		Launch:  func(_ context.Context, name string) (Manager, error) { return managers[name], nil },
+		Launch:  func(_ context.Context, name string) (ManagerPlugin, error) { return managers[name], nil },
 		HostFor: func(sdk.Description) sdk.Host { return nil },
 		Notef:   t.Logf,
 		Warnf:   func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },

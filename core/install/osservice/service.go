@@ -19,16 +19,16 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Manager is a running service manager plugin.
-type Manager interface {
+// ManagerPlugin is a running service manager plugin.
+type ManagerPlugin interface {
 	sdk.ServiceManager
 	Description() sdk.Description
 	Close() error
 }
 
 // LaunchFunc returns a function that starts the named service manager plugin from the catalog.
-func LaunchFunc(c *plugin.Catalog) func(ctx context.Context, name string) (Manager, error) {
-	return func(ctx context.Context, name string) (Manager, error) {
+func LaunchFunc(c *plugin.Catalog) func(ctx context.Context, name string) (ManagerPlugin, error) {
+	return func(ctx context.Context, name string) (ManagerPlugin, error) {
 		s, err := c.LaunchServiceManager(ctx, name)
 		if err != nil {
 			return nil, err // returning s would produce a non-nil interface that holds a nil pointer
@@ -39,20 +39,20 @@ func LaunchFunc(c *plugin.Catalog) func(ctx context.Context, name string) (Manag
 
 // Launcher starts service manager plugins for one machine.
 type Launcher struct {
-	Launch  func(ctx context.Context, name string) (Manager, error)
+	Launch  func(ctx context.Context, name string) (ManagerPlugin, error)
 	HostFor func(sdk.Description) sdk.Host // returns the Host through which the described plugin accesses the machine
 	Notef   func(format string, args ...any)
 	Warnf   func(format string, args ...any) // reports a plugin that failed, when LaunchBest chooses another one
-	// NoManagerHint is the hint to show if no service manager can run the agent in system scope.
-	NoManagerHint string
+	// NoSystemManagerHint is the hint to show if no service manager can run the agent in system scope.
+	NoSystemManagerHint string
 }
 
 // LaunchBest starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
 // stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
-func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManagerList, scope string) (Manager, sdk.Detection, error) {
+func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManagerList, scope string) (ManagerPlugin, sdk.Detection, error) {
 	names := managers.UsableNames
 	type candidate struct {
-		manager   Manager
+		manager   ManagerPlugin
 		detection sdk.Detection
 		err       error
 	}
@@ -104,7 +104,7 @@ func (l Launcher) LaunchBest(ctx context.Context, managers plugin.ServiceManager
 		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
 			return nil, sdk.Detection{}, all[0].err
 		}
-		return nil, sdk.Detection{}, NoManagerError(scope, why, l.NoManagerHint)
+		return nil, sdk.Detection{}, NoManagerError(scope, why, l.NoSystemManagerHint)
 	}
 
 	for _, w := range why {
@@ -138,7 +138,7 @@ func describeOnlyScope(scope sdk.Scope) string {
 }
 
 // NoManagerError returns the error for a machine on which no service manager can run the agent. `why` has one
-// reason for each service manager. In system scope, systemHint becomes the hint (see Launcher.NoManagerHint).
+// reason for each service manager. In system scope, systemHint becomes the hint (see Launcher.NoSystemManagerHint).
 func NoManagerError(scope string, why []string, systemHint string) error {
 	if len(why) == 0 {
 		return fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: fleet has no plugin for this system", scope).
@@ -158,31 +158,31 @@ func NoManagerError(scope string, why []string, systemHint string) error {
 
 // Service is the agent's service on one machine.
 type Service struct {
-	Manager   Manager
-	Detection *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
-	Host      sdk.Host       // gives Manager access to the machine
-	Spec      sdk.Spec
-	State     servicestate.State // what fleet recorded about the files; zero if there is no record
+	Manager    ManagerPlugin
+	Detection  *sdk.Detection // the result of Manager.Detect; if it is nil, Register calls Detect
+	Host       sdk.Host       // gives Manager access to the machine
+	Spec       sdk.Spec
+	FilesState servicestate.State // what fleet recorded about the files; zero if there is no record
 	// WriteFile replaces a file atomically.
 	WriteFile func(ctx context.Context, f sdk.File) (changed bool, err error)
 	// TrySudo checks whether the account can use sudo, and if so enables sudo for commands that run through Host.
 	// Register calls TrySudo only if lingering cannot be enabled without sudo. If TrySudo is nil, Register does not use
 	// sudo.
 	TrySudo func(ctx context.Context) (bool, error)
-	// LingerAsRoot is the last resort for lingering. It may prompt for the sudo password, and can be nil.
-	LingerAsRoot func(ctx context.Context)
+	// EnableLingerAsRoot is the last resort for lingering. It may prompt for the sudo password, and can be nil.
+	EnableLingerAsRoot func(ctx context.Context)
 
-	startOutput string // the error and output from the last start attempt, which FailureWithLog reports
+	lastStartOutput string // the error and output from the last start attempt, which FailureWithLog reports
 }
 
 // Registration is the result of Register.
 type Registration struct {
 	Record         wire.ServiceRecord
-	Changed        bool       // a service file has changed
+	FilesChanged   bool       // a service file has changed
 	PreviousStatus sdk.Status // the service's status before Register enabled it
 	Caveats        []string   // limitations of the service, to show to the person
-	// StopsAtLogout is set if the service needs lingering, and it is still disabled.
-	StopsAtLogout *wire.Blocker
+	// LingerBlocker is set if the service needs lingering, and it is still disabled.
+	LingerBlocker *wire.Blocker
 }
 
 // Register writes the service files and the service record for a version of the agent, and enables the service. It
@@ -217,12 +217,12 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	if err := MakeLogDir(ctx, s.Host, s.Spec); err != nil {
 		return r, err
 	}
-	if err := s.WriteGuard(ctx); err != nil {
+	if err := s.WriteCrashGuard(ctx); err != nil {
 		return r, err
 	}
 
 	var kept []string
-	if r.Changed, kept, err = s.writeFiles(ctx, rendered.Files, registered); err != nil {
+	if r.FilesChanged, kept, err = s.writeFiles(ctx, rendered.Files, registered); err != nil {
 		return r, err
 	}
 
@@ -236,13 +236,13 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	}
 
 	if len(kept) == 0 {
-		state := servicestate.State{Version: version, Written: Hashes(rendered.Files), Details: s.Spec.Details}
-		if err := s.writePrivate(ctx, servicestate.File, state.Encode()); err != nil {
+		state := servicestate.State{AppliedVersionID: version, WrittenFiles: FileHashes(rendered.Files), DetectionDetails: s.Spec.Details}
+		if err := s.writeDataFile(ctx, servicestate.File, state.Encode()); err != nil {
 			return r, err
 		}
 	}
 
-	if r.Changed {
+	if r.FilesChanged {
 		if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 			return r, err
 		}
@@ -257,7 +257,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, run fleet update with --overwrite-service-files")
 	}
 
-	if r.Changed || !r.PreviousStatus.AtBoot {
+	if r.FilesChanged || !r.PreviousStatus.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)
 		switch {
 		case errors.Is(err, sdk.ErrUnsupported):
@@ -267,7 +267,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		}
 	}
 
-	s.RecordBootSupport(ctx)
+	s.WriteBootMarker(ctx)
 	if s.Spec.Scope == sdk.ScopeUser {
 		s.enableLinger(ctx, &r)
 	}
@@ -286,8 +286,8 @@ func (s *Service) enableLinger(ctx context.Context, r *Registration) {
 			l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 		}
 	}
-	if err == nil && !l.Enabled && s.LingerAsRoot != nil {
-		s.LingerAsRoot(ctx)
+	if err == nil && !l.Enabled && s.EnableLingerAsRoot != nil {
+		s.EnableLingerAsRoot(ctx)
 		l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 	}
 
@@ -297,7 +297,7 @@ func (s *Service) enableLinger(ctx context.Context, r *Registration) {
 		r.Caveats = append(r.Caveats, "cannot check whether lingering is enabled for the account: "+err.Error())
 	case !l.Enabled:
 		caveat := "the agent will stop when the account logs out"
-		r.StopsAtLogout = &wire.Blocker{Code: wire.CodeLingerDisabled, Severity: wire.SeverityBlock, Detail: caveat, Remedy: l.Remedy}
+		r.LingerBlocker = &wire.Blocker{Code: wire.CodeLingerDisabled, Severity: wire.SeverityBlock, Detail: caveat, Remedy: l.Remedy}
 		if remedy := fault.SuggestedBy(s.Manager.Description().Name, l.Remedy); remedy != "" {
 			caveat += "; " + remedy
 		}

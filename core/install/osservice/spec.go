@@ -24,8 +24,8 @@ const (
 	stopTimeout  = 20 * time.Second
 )
 
-// Spec describes the service of an installation.
-func Spec(d agentpath.Dirs, scope, account string) sdk.Spec {
+// AgentSpec describes the service of an installation.
+func AgentSpec(d agentpath.Dirs, scope, account string) sdk.Spec {
 	return sdk.Spec{Name: serviceName, Scope: sdk.Scope(scope), User: account,
 		Argv:    []string{path.Join(d.Data, agentpath.CurrentLink, "agentd"), "run", "--data", d.Data, "--runtime", d.Runtime},
 		DataDir: d.Data, RuntimeDir: d.Runtime, LogFile: path.Join(d.Data, agentpath.ServiceLogFile),

@@ -31,7 +31,7 @@ const (
 func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"mkdir", "-p", "-m", "700", path.Dir(s.LogFile)}})
 	if err == nil && r.Exit != 0 {
-		err = errors.New(lastBytes(r.Stderr))
+		err = errors.New(outputTail(r.Stderr))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot create the service's log directory: %w", err)
@@ -55,7 +55,7 @@ func (s *Service) wrapManagerError(ctx context.Context, problem string, err erro
 	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
 		return err
 	}
-	if !strings.Contains(s.startOutput, err.Error()) {
+	if !strings.Contains(s.lastStartOutput, err.Error()) {
 		problem += ": " + err.Error()
 	}
 	f := s.FailureWithLog(ctx, problem)
@@ -66,13 +66,13 @@ func (s *Service) wrapManagerError(ctx context.Context, problem string, err erro
 func (s *Service) runCapturingOutput(ctx context.Context, do func(context.Context, sdk.Host, sdk.Spec) error) error {
 	h := &recordingHost{Host: s.Host}
 	err := do(ctx, h, s.Spec)
-	if s.startOutput = ""; err != nil {
-		s.startOutput = "\nthe start failed: " + err.Error()
+	if s.lastStartOutput = ""; err != nil {
+		s.lastStartOutput = "\nthe start failed: " + err.Error()
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !strings.Contains(s.startOutput, h.lastOutput) {
-		s.startOutput += "\nthe service manager printed: " + h.lastOutput
+	if !strings.Contains(s.lastStartOutput, h.lastOutput) {
+		s.lastStartOutput += "\nthe service manager printed: " + h.lastOutput
 	}
 	return err
 }
@@ -87,7 +87,7 @@ type recordingHost struct {
 
 func (h *recordingHost) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	r, err := h.Host.Run(ctx, c)
-	if text := strings.TrimSpace(lastBytes(r.Stdout) + "\n" + lastBytes(r.Stderr)); text != "" {
+	if text := strings.TrimSpace(outputTail(r.Stdout) + "\n" + outputTail(r.Stderr)); text != "" {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.lastOutput = text
@@ -102,7 +102,7 @@ func (s *Service) FailureWithLog(ctx context.Context, problem string) *fault.Err
 	defer cancel()
 
 	r, _ := s.Host.Run(ctx, sdk.Command{Argv: []string{"tail", "-n", fmt.Sprint(logLines), s.Spec.LogFile}})
-	log := lastBytes(r.Stdout)
+	log := outputTail(r.Stdout)
 	excerpts := ""
 	if log != "" {
 		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) ends with:\n%s", s.Spec.LogFile, log)
@@ -117,7 +117,7 @@ func (s *Service) FailureWithLog(ctx context.Context, problem string) *fault.Err
 		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) is empty or cannot be read", s.Spec.LogFile)
 	}
 
-	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.startOutput, excerpts)
+	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.lastStartOutput, excerpts)
 }
 
 // logExcerpt returns the end of a service manager's log. It omits what systemd logs about each process of a session that
@@ -128,7 +128,7 @@ func logExcerpt(log []byte) string {
 			bytes.Contains(line, []byte("Found left-over process")) ||
 			bytes.Contains(line, []byte("This usually indicates unclean termination"))
 	})
-	return lastBytes(bytes.Join(lines[max(0, len(lines)-logLines):], nil))
+	return outputTail(bytes.Join(lines[max(0, len(lines)-logLines):], nil))
 }
 
-func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuotedBytes):])) }
+func outputTail(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuotedBytes):])) }

@@ -14,16 +14,16 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// checkWritable returns an error if this process cannot create the service files that do not exist yet. It
+// checkCanCreateFiles returns an error if this process cannot create the service files that do not exist yet. It
 // changes nothing.
-func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) error {
+func checkCanCreateFiles(ctx context.Context, m ManagerPlugin, f sdk.Facts, s sdk.Spec) error {
 	rendered, err := m.Render(ctx, f, s)
 	if err != nil {
 		return err
 	}
 
 	for _, file := range rendered.Files {
-		dir := nearestExisting(file.Path)
+		dir := nearestExistingPath(file.Path)
 		if dir == file.Path {
 			continue
 		}
@@ -45,10 +45,10 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 	return nil
 }
 
-// nearestExisting returns the path if it exists, and otherwise its nearest parent that exists.
-func nearestExisting(path string) string {
+// nearestExistingPath returns the path if it exists, and otherwise its nearest parent that exists.
+func nearestExistingPath(path string) string {
 	if _, err := os.Lstat(path); err == nil || path == filepath.Dir(path) {
 		return path
 	}
-	return nearestExisting(filepath.Dir(path))
+	return nearestExistingPath(filepath.Dir(path))
 }

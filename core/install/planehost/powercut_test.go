@@ -15,7 +15,7 @@ func TestKeysAndRecordAreFlushed(t *testing.T) { // R6
 		}
 		disk.Require(filepath.Join(dir, "keys/plane", rootKeyFile))
 
-		if err := (&Record{ID: "plane"}).Save(dir); err != nil {
+		if err := (&SetupRecord{ID: "plane"}).Save(dir); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(filepath.Join(dir, recordsDir))

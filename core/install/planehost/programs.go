@@ -25,7 +25,7 @@ func (h Host) UploadPrograms(ctx context.Context, server *artifact.Artifact) (st
 		return "", err
 	}
 
-	for _, name := range artifact.ForServer.Programs() {
+	for _, name := range artifact.ForServer.RequiredPrograms() {
 		var packed bytes.Buffer
 		packer, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a buffer takes every write
 		packer.Write(unpacked.Files[name])

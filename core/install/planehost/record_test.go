@@ -7,18 +7,18 @@ import (
 
 func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 	for name, c := range map[string]struct {
-		record Record
+		record SetupRecord
 		host   string
 		own    bool
 	}{
-		"begun":            {Record{}, "id A\nplane p", true},
-		"started":          {Record{Pin: "p"}, "id A\nplane p\nkey-has-left", true},
-		"rotated root":     {Record{Pin: "p", LoggedIn: true}, "id A\nplane q", true},
-		"made by hand":     {Record{}, "plane p", false},
-		"finished by hand": {Record{}, "id A\nplane p\nkey-has-left", false},
-		"replaced":         {Record{Pin: "p"}, "id A\nplane q", false},
-		"another computer": {Record{}, "id B\nplane p", false},
-		"a path as the ID": {Record{}, "id ../setups/A\nplane p", false},
+		"begun":            {SetupRecord{}, "id A\nplane p", true},
+		"started":          {SetupRecord{CAPin: "p"}, "id A\nplane p\nkey-has-left", true},
+		"rotated root":     {SetupRecord{CAPin: "p", LoggedIn: true}, "id A\nplane q", true},
+		"made by hand":     {SetupRecord{}, "plane p", false},
+		"finished by hand": {SetupRecord{}, "id A\nplane p\nkey-has-left", false},
+		"replaced":         {SetupRecord{CAPin: "p"}, "id A\nplane q", false},
+		"another computer": {SetupRecord{}, "id B\nplane p", false},
+		"a path as the ID": {SetupRecord{}, "id ../setups/A\nplane p", false},
 	} {
 		dir := t.TempDir()
 		c.record.ID = "A"
@@ -26,7 +26,7 @@ func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 			t.Fatal(err)
 		}
 		state, _ := parseState(c.host)
-		if _, err := OpenRecord(dir, state); (err == nil) != c.own {
+		if _, err := LoadOrNewRecord(dir, state); (err == nil) != c.own {
 			t.Errorf("%s: OpenRecord: got %v, want success only for the record's own plane", name, err)
 		}
 	}
@@ -34,7 +34,7 @@ func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 
 func TestURLsGetFreePorts(t *testing.T) {
 	for want, c := range map[string]struct {
-		record      Record
+		record      SetupRecord
 		given, host string
 		taken       map[int]bool
 	}{
@@ -42,11 +42,11 @@ func TestURLsGetFreePorts(t *testing.T) {
 		"https://[::1] https://[::1]:8444": {host: "::1"},
 		"https://a:8445 https://a:8446":    {host: "a", taken: map[int]bool{443: true, 8443: true, 8444: true}},
 		"https://b:8444 https://b:8445":    {given: "https://b:8444"},
-		"https://b https://b:9":            {record: Record{URL: "https://a", DepotURL: "https://a:9"}, given: "https://b"},
-		"https://a https://d":              {record: Record{URL: "https://a", DepotURL: "https://d"}, taken: map[int]bool{443: true}},
+		"https://b https://b:9":            {record: SetupRecord{PlaneURL: "https://a", DepotURL: "https://a:9"}, given: "https://b"},
+		"https://a https://d":              {record: SetupRecord{PlaneURL: "https://a", DepotURL: "https://d"}, taken: map[int]bool{443: true}},
 	} {
 		err := c.record.ChooseURLs(c.given, "", c.host, c.taken)
-		if got := c.record.URL + " " + c.record.DepotURL; err != nil || got != want {
+		if got := c.record.PlaneURL + " " + c.record.DepotURL; err != nil || got != want {
 			t.Errorf("want %s, got %s, %v", want, got, err)
 		}
 	}
@@ -67,7 +67,7 @@ func FuzzState(f *testing.F) {
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, text string) {
 		state, _ := parseState(text)
-		if _, err := OpenRecord(dir, state); err == nil && state.HasPlane {
+		if _, err := LoadOrNewRecord(dir, state); err == nil && state.HasPlaneOrDepot {
 			t.Error("a computer without records has accepted a plane")
 		}
 	})

@@ -40,7 +40,7 @@ func TestKeyLeavesHostOnlyAfterItIsSaved(t *testing.T) { // R6
 		}
 
 		root := &cannedShell{output: rootKeyFile}
-		h := Host{RootShell: root, UserShell: &cannedShell{output: c.onHost}, Facts: new(hostshell.Facts)}
+		h := Host{RootShell: root, UserShell: &cannedShell{output: c.onHost}, UserFacts: new(hostshell.Facts)}
 		_, err := h.MoveKeysToWorkstation(t.Context(), filepath.Dir(file))
 		saved, _ := os.ReadFile(file)
 

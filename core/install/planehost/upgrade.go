@@ -11,16 +11,16 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// Installation describes the programs of a server.
-type Installation struct {
+// InstalledPrograms describes the programs of a server.
+type InstalledPrograms struct {
 	PlanedVersion, DepotdVersion string
 	DepotURL                     string
 
-	planedPath  string // its path
-	installedBy string // what installed the programs: "setup", a package manager, or "" if unknown; "replica" on a joined replica
-	stopped     bool   // a service is not running, as after a power cut during an upgrade
-	disabled    bool   // an administrator has stopped and disabled a service, as on the old host after a move
-	unsafePath  string // a part of the upload directory's path that another account can change
+	planedPath         string // the path of the installed planed
+	installMethod      string // what installed the programs: "setup", a package manager, or "" if unknown; "replica" on a joined replica
+	anyServiceStopped  bool   // a service is not running, as after a power cut during an upgrade
+	anyServiceDisabled bool   // an administrator has stopped and disabled a service, as on the old host after a move
+	unsafeUploadPath   string // a part of the upload directory's path that another account can change
 }
 
 // installationScript prints lines of a name and a value. $1 is the path of planed.
@@ -44,14 +44,14 @@ fi
 for unit in planed depotd; do systemctl -q is-active $unit || systemctl -q is-enabled $unit || echo disabled; done
 refuse_exposed "$programs"`
 
-// Installation examines the programs of a host that has a plane.
-func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
-	in := Installation{planedPath: s.PlanedPath}
+// InspectPrograms examines the programs of a host that has a plane.
+func (h Host) InspectPrograms(ctx context.Context, s State) (InstalledPrograms, error) {
+	in := InstalledPrograms{planedPath: s.PlanedPath}
 	if s.PlanedPath == "" {
 		return in, in.CheckReplaceable()
 	}
 
-	out, err := hostshell.StdoutOrError(h.asRoot(ctx, installationScript, s.PlanedPath))
+	out, err := hostshell.StdoutOrError(h.runAsRoot(ctx, installationScript, s.PlanedPath))
 	if err != nil {
 		return in, fmt.Errorf("cannot read the server's version: %w", err)
 	}
@@ -65,13 +65,13 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 		case "depot-url":
 			in.DepotURL, _ = wire.NormalizePlaneURL(strings.Trim(value, `"'`)) // planed setup replaces an invalid one
 		case "source":
-			in.installedBy = value
+			in.installMethod = value
 		case "stopped":
-			in.stopped = true
+			in.anyServiceStopped = true
 		case "disabled":
-			in.disabled = true
+			in.anyServiceDisabled = true
 		case "exposed":
-			in.unsafePath = value
+			in.unsafeUploadPath = value
 		}
 	}
 
@@ -79,13 +79,13 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 }
 
 // CheckReplaceable returns an error unless fleet may replace the programs. Its hint says what to do instead.
-func (in Installation) CheckReplaceable() error {
-	switch in.installedBy {
+func (in InstalledPrograms) CheckReplaceable() error {
+	switch in.installMethod {
 	case "setup":
-		if in.unsafePath != "" {
-			return errExposed(in.unsafePath)
+		if in.unsafeUploadPath != "" {
+			return errWritableByOthers(in.unsafeUploadPath)
 		}
-		if in.disabled {
+		if in.anyServiceDisabled {
 			return fault.New(fault.Refused, wire.CodeConflict, "the server's plane or depot is stopped and disabled, and an upgrade would start it").
 				WithHint("if it should run, first run on the server: sudo systemctl enable --now planed depotd")
 		}
@@ -94,27 +94,27 @@ func (in Installation) CheckReplaceable() error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the server is a replica that has no depot, so fleet cannot back it up or upgrade it").
 			WithHint("upgrade the first server; then install the new planed on this replica, and run there: sudo planed setup")
 	case "apt":
-		return errPackaged(in.installedBy, "fleet-plane_*.deb")
+		return errPackageManaged(in.installMethod, "fleet-plane_*.deb")
 	case "dnf", "zypper":
-		return errPackaged(in.installedBy, "fleet-plane-*.rpm")
+		return errPackageManaged(in.installMethod, "fleet-plane-*.rpm")
 	}
 
 	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs were not installed by setup, so fleet will not replace them").
 		WithHint("upgrade planed and depotd the way they were installed, then run on the server: sudo planed setup")
 }
 
-func errPackaged(manager, file string) error {
+func errPackageManaged(manager, file string) error {
 	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs are managed by %s, so fleet will not replace them", manager).
 		WithHint("copy the new package to the server, and run there: sudo planed backup --server && sudo %s install ./%s && sudo planed setup", manager, file)
 }
 
 // RunsVersion reports whether both services are running with this version.
-func (in Installation) RunsVersion(version string) bool {
-	return in.PlanedVersion == version && in.DepotdVersion == version && !in.stopped
+func (in InstalledPrograms) RunsVersion(version string) bool {
+	return in.PlanedVersion == version && in.DepotdVersion == version && !in.anyServiceStopped
 }
 
-// CheckUpgrade returns an error if installing this version could be a downgrade.
-func (in Installation) CheckUpgrade(version string) error {
+// CheckNotDowngrade returns an error if installing this version could be a downgrade.
+func (in InstalledPrograms) CheckNotDowngrade(version string) error {
 	for _, installed := range []string{in.PlanedVersion, in.DepotdVersion} {
 		switch {
 		case artifact.Newer(installed, version):
@@ -130,9 +130,9 @@ func (in Installation) CheckUpgrade(version string) error {
 	return nil
 }
 
-// BackUp writes a backup with the installed programs, and returns its path on the host.
-func (h Host) BackUp(ctx context.Context, in Installation) (string, error) {
-	path, err := hostshell.StdoutOrError(h.asRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
+// BackUpOnHost writes a backup with the installed programs, and returns its path on the host.
+func (h Host) BackUpOnHost(ctx context.Context, in InstalledPrograms) (string, error) {
+	path, err := hostshell.StdoutOrError(h.runAsRoot(ctx, `enter; "$1" backup --server`, in.planedPath))
 	if err != nil {
 		return "", fmt.Errorf("cannot back up the server, so it was not upgraded: %w", err)
 	}
@@ -149,10 +149,10 @@ trap 'rm -f "$programs/planed" "$programs/depotd"; rmdir "$programs" 2>/dev/null
 "$programs/planed" setup --json`
 
 // Upgrade installs the version that UploadPrograms has sent. If its services do not start, planed setup restores the previous programs.
-func (h Host) Upgrade(ctx context.Context, in Installation, version string) error {
-	result, err := h.asRoot(ctx, upgradeScript, in.planedPath, in.PlanedVersion, version)
+func (h Host) Upgrade(ctx context.Context, in InstalledPrograms, version string) error {
+	result, err := h.runAsRoot(ctx, upgradeScript, in.planedPath, in.PlanedVersion, version)
 	if err == nil && result.ExitCode != 0 {
-		return startFailure(result)
+		return planedSetupError(result)
 	}
 	return err
 }

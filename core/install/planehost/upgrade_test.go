@@ -21,9 +21,9 @@ func TestWhichServersCanBeUpgraded(t *testing.T) {
 		"make install":       {"1.0.0", "1.0.0", "", "", "the way they were installed"},
 		"writable directory": {"1.0.0", "1.0.0", "setup", "/usr/local/lib", "writable by a non-root account"},
 	} {
-		in := Installation{PlanedVersion: c.planed, DepotdVersion: c.depotd, installedBy: c.source, unsafePath: c.exposed}
+		in := InstalledPrograms{PlanedVersion: c.planed, DepotdVersion: c.depotd, installMethod: c.source, unsafeUploadPath: c.exposed}
 		got := ""
-		if f := fault.Of(cmp.Or(in.CheckReplaceable(), in.CheckUpgrade("1.1.0"))); f != nil {
+		if f := fault.Of(cmp.Or(in.CheckReplaceable(), in.CheckNotDowngrade("1.1.0"))); f != nil {
 			got = f.Msg + f.Hint
 		}
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) || in.RunsVersion("1.1.0") {

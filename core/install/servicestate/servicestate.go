@@ -30,14 +30,14 @@ const MaxSize = 64 << 10
 
 // State is the content of File. Installations by released programs have none.
 type State struct {
-	// Version is the content hash of the version whose files were last applied, or last tried if Outdated is set.
-	Version string            `json:"version"`
-	Written []FileHash        `json:"written"`
-	Details map[string]string `json:"details,omitempty"` // see sdk.Detection.Details
-	// Unproven means that files may have been written under which the agent has not checked in yet.
-	Unproven bool `json:"unproven,omitempty"`
-	// Outdated is the warning that explains why the files of an earlier version are still in place.
-	Outdated *wire.Blocker `json:"outdated,omitempty"`
+	// AppliedVersionID is the content hash of the version whose files were last applied, or last tried if OutdatedWarning is set.
+	AppliedVersionID string            `json:"version"`
+	WrittenFiles     []FileHash        `json:"written"`
+	DetectionDetails map[string]string `json:"details,omitempty"` // see sdk.Detection.Details
+	// FilesUnproven means that files may have been written under which the agent has not checked in yet.
+	FilesUnproven bool `json:"unproven,omitempty"`
+	// OutdatedWarning is the warning that explains why the files of an earlier version are still in place.
+	OutdatedWarning *wire.Blocker `json:"outdated,omitempty"`
 }
 
 // FileHash identifies the content of one service file.
@@ -53,14 +53,14 @@ func HashFile(path string, content []byte) FileHash {
 
 // IsEdited reports whether fleet wrote this file with other content.
 func (s State) IsEdited(path string, content []byte) bool {
-	known := slices.ContainsFunc(s.Written, func(w FileHash) bool { return w.Path == path })
-	return known && !slices.Contains(s.Written, HashFile(path, content))
+	known := slices.ContainsFunc(s.WrittenFiles, func(w FileHash) bool { return w.Path == path })
+	return known && !slices.Contains(s.WrittenFiles, HashFile(path, content))
 }
 
 // OverwriteHint returns the hint for an agent that does not start under an edited file, or "" if no file is edited. It
 // names the machine with the placeholder of fault.FillMachineName.
 func (s State) OverwriteHint(read func(path string) ([]byte, error)) string {
-	for _, w := range s.Written {
+	for _, w := range s.WrittenFiles {
 		if content, _ := read(w.Path); len(content) > 0 && s.IsEdited(w.Path, content) {
 			return "to replace the edited " + w.Path + " and keep a backup, run: fleet update MACHINE --overwrite-service-files"
 		}
@@ -96,5 +96,5 @@ func NeedsApply(data, version string, retry bool) bool {
 		return true
 	}
 	s := Read(data)
-	return s.Version != version || (retry && s.Outdated != nil)
+	return s.AppliedVersionID != version || (retry && s.OutdatedWarning != nil)
 }

@@ -10,15 +10,15 @@ import (
 )
 
 func TestMachineTriesEachVersionOnce(t *testing.T) {
-	warned := State{Version: "a", Outdated: &wire.Blocker{}}
+	warned := State{AppliedVersionID: "a", OutdatedWarning: &wire.Blocker{}}
 	for _, c := range []struct {
 		name, file  string
 		state       State
 		retry, want bool
 	}{
 		{"released install", "other", State{}, false, true},
-		{"applied", File, State{Version: "a"}, true, false},
-		{"files of another version", File, State{Version: "b"}, false, true},
+		{"applied", File, State{AppliedVersionID: "a"}, true, false},
+		{"files of another version", File, State{AppliedVersionID: "b"}, false, true},
 		{"already tried", File, warned, false, false},
 		{"restarted by a user", File, warned, true, true},
 		{"interrupted", JournalFile, State{}, false, true},
@@ -34,7 +34,7 @@ func TestMachineTriesEachVersionOnce(t *testing.T) {
 }
 
 func FuzzStateSurvivesRewrite(f *testing.F) {
-	f.Add(State{Version: "a", Written: []FileHash{HashFile("/unit", nil)}}.Encode())
+	f.Add(State{AppliedVersionID: "a", WrittenFiles: []FileHash{HashFile("/unit", nil)}}.Encode())
 	f.Add([]byte(`{"written":[null],"outdated":7}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		once := Parse(b).Encode()

@@ -11,12 +11,12 @@ import (
 
 // Admission describes which plane has admitted an installation, according to the files on the machine.
 type Admission struct {
-	Machine          string // "" if there is no credential
-	Plane            string // the plane's URL
+	MachineID        string // "" if there is no credential
+	PlaneURL         string // the plane's URL
 	CredentialWorked bool   // the credential has worked before and is not known to be revoked
 }
 
-// admissionScript prints the values for the admission struct, one per line.
+// admissionScript prints the values for an Admission, one per line.
 const admissionScript = `
 m=$(` + PrintMachineIDCommand + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
 u=$(sed -n 's/.*"url": *"\([^"]*\)".*/\1/p' "$1/plane.json" 2>/dev/null | head -n 1)
@@ -28,7 +28,7 @@ func (inst *Installation) ReadAdmission(ctx context.Context) (Admission, error) 
 	if !inst.DiskState.HasCredential {
 		return Admission{}, nil
 	}
-	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
+	b, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
 	lines := strings.Split(string(b), "\n")
 	if err != nil || len(lines) < 3 || !wire.IsMachineID(lines[0]) {
 		return Admission{}, err

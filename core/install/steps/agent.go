@@ -26,10 +26,10 @@ type Agent interface {
 	Restart(ctx context.Context, reason string) error
 	// AnnounceStop tells agentd why the service manager is about to stop it.
 	AnnounceStop(ctx context.Context, reason string) error
-	// Update makes agentd restart as the version with the given content hash. That version becomes current
+	// RestartAsVersion makes agentd restart as the version with the given content hash. That version becomes current
 	// once it completes a check-in. The error code is CodeNotFound if agentd is too old for this call, and
 	// CodeDeferred if running sessions prevent the update.
-	Update(ctx context.Context, id string, besideSessions bool) error
+	RestartAsVersion(ctx context.Context, id string, besideSessions bool) error
 	Close() error
 }
 
@@ -37,13 +37,13 @@ func (inst *Installation) openAgent(ctx context.Context) (Agent, error) {
 	return inst.Conn.OpenAgent(ctx, inst.Dirs)
 }
 
-// Status connects to agentd and returns its status.
-func (inst *Installation) Status(ctx context.Context) (wire.AgentStatus, error) {
-	return inst.statusThen(ctx, func(Agent) error { return nil })
+// AgentStatus connects to agentd and returns its status.
+func (inst *Installation) AgentStatus(ctx context.Context) (wire.AgentStatus, error) {
+	return inst.statusThenRequest(ctx, func(Agent) error { return nil })
 }
 
-// statusThen is like status. If agentd answers, it then sends a request on the same connection.
-func (inst *Installation) statusThen(ctx context.Context, request func(Agent) error) (wire.AgentStatus, error) {
+// statusThenRequest is like AgentStatus. If agentd answers, it then sends a request on the same connection.
+func (inst *Installation) statusThenRequest(ctx context.Context, request func(Agent) error) (wire.AgentStatus, error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return wire.AgentStatus{}, err
@@ -56,8 +56,8 @@ func (inst *Installation) statusThen(ctx context.Context, request func(Agent) er
 	return st, request(a)
 }
 
-// Identity connects to agentd and returns its identity.
-func (inst *Installation) Identity(ctx context.Context) (wire.Identity, error) {
+// AgentIdentity connects to agentd and returns its identity.
+func (inst *Installation) AgentIdentity(ctx context.Context) (wire.Identity, error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return wire.Identity{}, err
@@ -66,10 +66,10 @@ func (inst *Installation) Identity(ctx context.Context) (wire.Identity, error) {
 	return a.Identity(ctx)
 }
 
-// RunsVersion reports whether agentd is running the given version. If agentd does not answer or reports no
+// MayBeRunningVersion reports whether agentd is running the given version. If agentd does not answer or reports no
 // version, the version is assumed to match.
-func (inst *Installation) RunsVersion(ctx context.Context, id string) bool {
-	st, err := inst.Status(ctx)
+func (inst *Installation) MayBeRunningVersion(ctx context.Context, id string) bool {
+	st, err := inst.AgentStatus(ctx)
 	return err != nil || st.Artifact == "" || st.Artifact == id
 }
 
@@ -95,7 +95,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 
 	delays := agentPollDelays()
 	for {
-		id, why, err := inst.CheckIdentity(ctx)
+		id, why, err := inst.IdentityOrWhyUnconfirmed(ctx)
 		answered = answered || err == nil
 
 		// If this install has just written a credential, agentd needs a moment to read it. So a
@@ -130,7 +130,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 			return id, err
 		// If the agent never answered, report a service failure. The agent may be in a crash loop even though the
 		// service manager reports "running".
-		case !answered && inst.Manager != nil:
+		case !answered && inst.ManagerPlugin != nil:
 			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().FailureWithLog(ctx, "the agent is not responding: "+last.Error()))
 		default:
 			return id, fault.New(fault.NotYet, "no_check", "the agent is running, but cannot check in with the plane: %w", last).
@@ -140,8 +140,8 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 	}
 }
 
-// CheckIdentity returns agentd's identity. If the plane has not confirmed it, `why` gives the reason.
-func (inst *Installation) CheckIdentity(ctx context.Context) (id wire.Identity, why string, err error) {
+// IdentityOrWhyUnconfirmed returns agentd's identity. If the plane has not confirmed it, `why` gives the reason.
+func (inst *Installation) IdentityOrWhyUnconfirmed(ctx context.Context) (id wire.Identity, why string, err error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return id, "", err
@@ -170,8 +170,8 @@ func (inst *Installation) CheckIdentity(ctx context.Context) (id wire.Identity, 
 // installer does not repair this automatically.
 func (inst *Installation) CredentialLostError() error {
 	return fault.New(fault.Refused, "credential_lost",
-		"%s is admitted as %s, but it no longer has a working credential", inst.Conn.Destination().Host, inst.Machine).
-		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", inst.Machine)
+		"%s is admitted as %s, but it no longer has a working credential", inst.Conn.Destination().Host, inst.MachineID).
+		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", inst.MachineID)
 }
 
 // restartTimeout is how long the installer waits for agentd to restart as another version.
@@ -180,15 +180,15 @@ const restartTimeout = 15 * time.Second
 // RestartAgent restarts agentd as the current version. If agentd cannot do that itself,
 // the service manager restarts it.
 func (inst *Installation) RestartAgent(ctx context.Context, s *osservice.Service) error {
-	err := inst.restartAndWait(ctx, restart)
+	err := inst.restartAndWait(ctx, requestRestart)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	inst.setup.Verbosef("the agent cannot restart itself (%v), so the service manager will restart it", err)
+	inst.deps.Verbosef("the agent cannot restart itself (%v), so the service manager will restart it", err)
 	return s.Restart(ctx)
 }
 
-func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }
+func requestRestart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }
 
 // restartAndWait calls request() to restart agentd, and waits until the new process answers. It ignores a lost
 // connection during request(), because agentd may restart before its response arrives.
@@ -196,14 +196,14 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 
-	before, err := inst.statusThen(ctx, func(a Agent) error { return request(ctx, a) })
+	before, err := inst.statusThenRequest(ctx, func(a Agent) error { return request(ctx, a) })
 	if before.StartedAt == nil || (err != nil && fault.Of(err).ExitStatus != fault.Unreachable) {
 		return err
 	}
 
 	delays := agentPollDelays()
 	for {
-		now, err := inst.Status(ctx)
+		now, err := inst.AgentStatus(ctx)
 		if err == nil && now.StartedAt != nil && now.StartedAt.After(before.StartedAt.Time) {
 			return nil
 		}
@@ -220,11 +220,11 @@ func (inst *Installation) restartAndWait(ctx context.Context, request func(conte
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// DescribeLogoutBlockers returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// BackgroundBlockersNote returns a note that lists the agent's blockers. It returns "" unless the agent was started in
 // the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
 // to the plane.
-func (inst *Installation) DescribeLogoutBlockers(ctx context.Context) (note string) {
-	if inst.Record == nil || !slices.Contains(inst.Record.Needs, sdk.NeedBackground) {
+func (inst *Installation) BackgroundBlockersNote(ctx context.Context) (note string) {
+	if inst.ServiceRecord == nil || !slices.Contains(inst.ServiceRecord.Needs, sdk.NeedBackground) {
 		return ""
 	}
 
@@ -232,18 +232,18 @@ func (inst *Installation) DescribeLogoutBlockers(ctx context.Context) (note stri
 	defer cancel()
 
 	var st *wire.AgentStatus
-	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
+	_, err := inst.statusThenRequest(ctx, func(a Agent) (err error) {
 		st, err = a.RunProbes(ctx)
 		return err
 	})
 	if err != nil {
-		inst.setup.Verbosef("cannot ask the agent for its blockers: %v", err)
+		inst.deps.Verbosef("cannot ask the agent for its blockers: %v", err)
 		return ""
 	}
 
 	for _, b := range st.Blockers {
 		if b.Severity != wire.SeverityWarn {
-			remedy := fault.FillMachineName(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.Machine, "MACHINE"))
+			remedy := fault.FillMachineName(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.MachineID, "MACHINE"))
 			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
 		}
 	}

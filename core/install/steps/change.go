@@ -11,13 +11,13 @@ import (
 
 // VersionChange moves an installation from one version to another. Install, update and rollback share it.
 type VersionChange struct {
-	Progress  *Progress
-	Inst      *Installation
-	From      string // the version to return to if the change fails, or ""
-	To        string
-	AgentDown bool // agentd does not answer, so the service manager has to restart it
-	// checkedIn means that the new version has completed a check-in, so any failure is that it did not keep running.
-	checkedIn bool
+	Runner          *StepRunner
+	Inst            *Installation
+	FallbackVersion string // the version to return to if the change fails, or ""
+	TargetVersion   string
+	AgentDown       bool // agentd does not answer, so the service manager has to restart it
+	// targetCheckedIn means that the new version has completed a check-in, so any failure is that it did not keep running.
+	targetCheckedIn bool
 }
 
 // The steps that start the agent.
@@ -26,22 +26,22 @@ const (
 	stepFirstCheckIn = "first-check"
 )
 
-// checkMayChange returns an error if an update or rollback must leave the machine alone.
-func (inst *Installation) checkMayChange(ctx context.Context, agentDown bool) error {
+// checkMaySwitchVersion returns an error if an update or rollback must leave the machine alone.
+func (inst *Installation) checkMaySwitchVersion(ctx context.Context, agentDown bool) error {
 	if agentDown {
-		return inst.refuseDisabled(ctx)
+		return inst.refuseDisabledService(ctx)
 	}
 	return inst.refuseVolatileDisk(ctx)
 }
 
-// restart runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the other version.
-func (c VersionChange) restart(ctx context.Context, restartAgent func(context.Context) error) error {
+// restartAndAwaitCheckIn runs the steps "restart" and "first-check". If agentd answers, restartAgent() restarts it as the other version.
+func (c VersionChange) restartAndAwaitCheckIn(ctx context.Context, restartAgent func(context.Context) error) error {
 	begin := c.Inst.recentMachineTime()
-	if c.AgentDown && c.To != "" { // the service files may be the reason; a failure shows again below
-		c.applyService(ctx, c.To, c.From)
+	if c.AgentDown && c.TargetVersion != "" { // the service files may be the reason; a failure shows again below
+		c.applyServiceFiles(ctx, c.TargetVersion, c.FallbackVersion)
 	}
 
-	err := c.Progress.RunStep(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
+	err := c.Runner.RunStep(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
 		if c.AgentDown {
 			return false, "by the service manager", c.Inst.restartService(ctx)
 		}
@@ -51,12 +51,12 @@ func (c VersionChange) restart(ctx context.Context, restartAgent func(context.Co
 		return err
 	}
 
-	return c.Progress.RunRequired(ctx, stepFirstCheckIn, func(ctx context.Context) error {
+	return c.Runner.RunSimpleStep(ctx, stepFirstCheckIn, func(ctx context.Context) error {
 		if _, err := c.Inst.AwaitCheckIn(ctx, begin); err != nil {
 			return err
 		}
-		if c.To != "" && !c.Inst.RunsVersion(ctx, c.To) { // it has crashed, and the check-in came from the former version
-			return errVersionExited(c.To)
+		if c.TargetVersion != "" && !c.Inst.MayBeRunningVersion(ctx, c.TargetVersion) { // it has crashed, and the check-in came from the former version
+			return errVersionExited(c.TargetVersion)
 		}
 		return nil
 	})
@@ -74,7 +74,7 @@ func (c VersionChange) commitOrUndo(ctx context.Context, restartErr error) error
 	if restartErr != nil {
 		return c.Undo(ctx, restartErr)
 	}
-	if err := c.Inst.CommitTrial(ctx, c.To); err != nil {
+	if err := c.Inst.CommitTrial(ctx, c.TargetVersion); err != nil {
 		return c.Undo(ctx, err)
 	}
 
@@ -88,40 +88,40 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		return why
 	}
 
-	if c.From == "" {
+	if c.FallbackVersion == "" {
 		c.restoreEdits(ctx)
 		return why
 	}
 
 	begin := c.Inst.recentMachineTime()
-	err := c.Progress.RunStep(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
+	err := c.Runner.RunStep(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
 		// Record the failed version first, so that no automatic update installs it again.
-		c.Inst.SetSkippedVersion(ctx, c.To)
-		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
+		c.Inst.SetSkippedVersion(ctx, c.TargetVersion)
+		if err := c.Inst.SetCurrentVersion(ctx, c.FallbackVersion); err != nil {
 			return false, "", err
 		}
-		if c.checkedIn || HasCode(why, codeVersionEnded) {
-			c.Inst.recordRollback(ctx, c.To, c.From)
+		if c.targetCheckedIn || HasCode(why, codeVersionEnded) {
+			c.Inst.recordRollback(ctx, c.TargetVersion, c.FallbackVersion)
 		}
 
-		// setCurrentUnlessIntact may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
+		// SetCurrentVersion may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
 		previous := c.Inst.DiskState.previousVersion
-		if previous == c.From {
+		if previous == c.FallbackVersion {
 			previous = ""
 		}
 
-		if err := c.Inst.setPrevious(ctx, previous); err != nil {
+		if err := c.Inst.setPreviousVersion(ctx, previous); err != nil {
 			return false, "", err
 		}
 
 		c.restoreEdits(ctx)
-		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {
-			c.Inst.setup.warn("%v", err)
+		if _, err := c.Inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: c.FallbackVersion}, c.TargetVersion); err != nil {
+			c.Inst.deps.warn("%v", err)
 		}
 
-		st, err := c.Inst.Status(ctx)
-		if err != nil || st.Artifact != c.From { // restart unless agentd is already back on the former version
+		st, err := c.Inst.AgentStatus(ctx)
+		if err != nil || st.Artifact != c.FallbackVersion { // restart unless agentd is already back on the former version
 			if err := c.Inst.restartService(ctx); err != nil {
 				return false, "", err
 			}
@@ -134,7 +134,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			c.Inst.SetSkippedVersion(ctx, c.Inst.DiskState.SkippedVersion)
 		}
 
-		return false, c.From, nil
+		return false, c.FallbackVersion, nil
 	})
 	if err != nil {
 		return fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)

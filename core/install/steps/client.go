@@ -47,7 +47,7 @@ func (a clientAgent) Restart(ctx context.Context, reason string) error {
 	return err
 }
 
-func (a clientAgent) Update(ctx context.Context, id string, besideSessions bool) error {
+func (a clientAgent) RestartAsVersion(ctx context.Context, id string, besideSessions bool) error {
 	_, err := a.c.SwitchVersion(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
 	return err
 }

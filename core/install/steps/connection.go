@@ -20,21 +20,21 @@ type Connection interface {
 	OpenAgent(ctx context.Context, dirs agentpath.Dirs) (Agent, error)
 	// TryLock takes the lock of a data directory without waiting. The lock ends with the connection.
 	TryLock(ctx context.Context, data string) error
-	// SendArchive writes the artifact's archive to archivePath, and says how it was sent.
+	// SendArchive writes the artifact's archive to IncomingArchivePath, and says how it was sent.
 	SendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error)
 }
 
 // Destination is a host and the arguments for its ssh flags, as the person typed them.
 type Destination struct {
-	Host string
-	Args []string
-	Sudo bool
+	Host    string
+	SSHArgs []string
+	Sudo    bool
 }
 
-// Command returns a fleet command line that ends with the destination.
-func (d Destination) Command(words ...string) string {
+// FleetCommandLine returns a fleet command line that ends with the destination.
+func (d Destination) FleetCommandLine(words ...string) string {
 	if d.Sudo {
 		words = append(slices.Clip(words), "--sudo")
 	}
-	return hostshell.CommandLine(slices.Concat([]string{"fleet"}, words, []string{d.Host}, d.Args))
+	return hostshell.CommandLine(slices.Concat([]string{"fleet"}, words, []string{d.Host}, d.SSHArgs))
 }

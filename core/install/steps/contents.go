@@ -29,14 +29,14 @@ for f in manifest.json plugins.lock; do
   echo
 done`
 
-// ReadCurrent reads the current version.
-func (inst *Installation) ReadCurrent(ctx context.Context) (StoredVersion, error) {
-	return inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.CurrentLink))
+// ReadCurrentVersion reads the current version.
+func (inst *Installation) ReadCurrentVersion(ctx context.Context) (StoredVersion, error) {
+	return inst.ReadStoredVersion(ctx, path.Join(inst.Dirs.Data, agentpath.CurrentLink))
 }
 
-// ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
-func (inst *Installation) ReadStored(ctx context.Context, dir string) (StoredVersion, error) {
-	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{dir}, Body: readVersionScript, MaxStdout: 2 * artifact.MaxLockSize})
+// ReadStoredVersion reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
+func (inst *Installation) ReadStoredVersion(ctx context.Context, dir string) (StoredVersion, error) {
+	out, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{dir}, Body: readVersionScript, MaxStdout: 2 * artifact.MaxLockSize})
 	if err != nil {
 		return StoredVersion{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
 	}
@@ -56,8 +56,8 @@ func (inst *Installation) IntactArtifact(ctx context.Context, s StoredVersion) (
 	if err != nil || artifact.ID(s.manifest) != s.ID {
 		return nil, nil
 	}
-	art := &artifact.Artifact{Manifest: m, ManifestBytes: s.manifest, ID: s.ID, Plugins: s.Plugins}
-	if intact, err := IsIntact(ctx, inst.Remote, inst.Dirs.Data, art); !intact {
+	art := &artifact.Artifact{Manifest: m, ManifestBytes: s.manifest, ID: s.ID, VendorPlugins: s.Plugins}
+	if intact, err := IsVersionIntact(ctx, inst.RemoteShell, inst.Dirs.Data, art); !intact {
 		return nil, err
 	}
 	return art, nil
@@ -65,8 +65,8 @@ func (inst *Installation) IntactArtifact(ctx context.Context, s StoredVersion) (
 
 // CheckPluginsKept returns an error if a change to next would remove or downgrade a plugin without permission (R4). The
 // caller holds the lock.
-func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.AllowedLosses) error {
-	current, err := inst.ReadCurrent(ctx)
+func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.AllowedPluginLosses) error {
+	current, err := inst.ReadCurrentVersion(ctx)
 	if err != nil {
 		return err
 	}
@@ -75,5 +75,5 @@ func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Co
 
 // describeArtifact returns an artifact's part of the result document.
 func describeArtifact(art *artifact.Artifact) *wire.InstallArtifact {
-	return &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID, Plugins: art.Plugins}
+	return &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID, Plugins: art.VendorPlugins}
 }

@@ -10,72 +10,72 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// refuseDisabled returns an error if repairing an agent that does not respond would start a service that an administrator
+// refuseDisabledService returns an error if repairing an agent that does not respond would start a service that an administrator
 // turned off (R29).
-func (inst *Installation) refuseDisabled(ctx context.Context) error {
-	if inst.Record == nil || inst.hasJournal(ctx) || inst.startManager(ctx) != nil {
+func (inst *Installation) refuseDisabledService(ctx context.Context) error {
+	if inst.ServiceRecord == nil || inst.hasUnfinishedChange(ctx) || inst.ensureManagerPlugin(ctx) != nil {
 		return nil
 	}
-	defer inst.StopManager() // the repair may change the details that the plugin needs
+	defer inst.CloseManagerPlugin() // the repair may change the details that the plugin needs
 
-	if file := inst.maskedFile(ctx); file != "" {
+	if file := inst.maskedServiceFile(ctx); file != "" {
 		return fault.New(fault.Refused, "stopped", "the agent's service is masked, so nothing was changed").
 			WithHint("to use the agent again, remove %q on the machine, and repeat this command", file)
 	}
-	if _, down := inst.AgentService().Disabled(ctx); !down {
+	if _, down := inst.AgentService().DisabledStatus(ctx); !down {
 		return nil
 	}
 
 	refusal := fault.New(fault.Refused, "stopped", "the agent's service is stopped and disabled, so nothing was changed")
-	if !osservice.AlwaysSupportsBoot(inst.Record.Manager) { // other managers may be unable to start a disabled service
+	if !osservice.AlwaysSupportsBoot(inst.ServiceRecord.Manager) { // other managers may be unable to start a disabled service
 		return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address")
 	}
 
 	start := inst.AgentdCommand("start")
-	if inst.Machine != "" {
-		start = "fleet start " + inst.Machine
+	if inst.MachineID != "" {
+		start = "fleet start " + inst.MachineID
 	}
 
 	return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address; to start it until the next reboot, run: %s", start)
 }
 
-// maskedFile returns the service file that was replaced with a link to /dev/null, or "". systemd's status is of no use
+// maskedServiceFile returns the service file that was replaced with a link to /dev/null, or "". systemd's status is of no use
 // here, because it also reports a unit as masked if a power cut has emptied its file.
-func (inst *Installation) maskedFile(ctx context.Context) string {
+func (inst *Installation) maskedServiceFile(ctx context.Context) string {
 	script := hostshell.Script{Body: `for f; do [ ! -c "$f" ] || { printf %s "$f"; break; }; done`}
-	for _, w := range inst.serviceState.Written {
+	for _, w := range inst.serviceState.WrittenFiles {
 		script.Args = append(script.Args, w.Path)
 	}
-	out, _ := inst.Remote.RunForOutput(ctx, false, script)
+	out, _ := inst.RemoteShell.RunForOutput(ctx, false, script)
 	return string(out)
 }
 
-// hasJournal reports whether a change of the service files is unfinished.
-func (inst *Installation) hasJournal(ctx context.Context) bool {
-	_, err := inst.Remote.Stat(ctx, path.Join(inst.Dirs.Data, servicestate.JournalFile))
+// hasUnfinishedChange reports whether a change of the service files is unfinished.
+func (inst *Installation) hasUnfinishedChange(ctx context.Context) bool {
+	_, err := inst.RemoteShell.Stat(ctx, path.Join(inst.Dirs.Data, servicestate.JournalFile))
 	return err == nil
 }
 
-// recordBootSupport adds the marker of osservice.Service.RecordBootSupport, which released installs do not have.
+// recordBootSupport adds the marker of osservice.Service.WriteBootMarker, which released installs do not have.
 func (c *serviceChange) recordBootSupport(ctx context.Context) {
-	if osservice.AlwaysSupportsBoot(c.next.Record.Manager) {
+	if osservice.AlwaysSupportsBoot(c.nextLayout.Record.Manager) {
 		return
 	}
-	if s, err := c.openService(ctx, c.next); err == nil {
-		s.RecordBootSupport(ctx)
-		c.inst.setup.CloseManager(s.Manager)
+	if s, err := c.launchServicePlugin(ctx, c.nextLayout); err == nil {
+		s.WriteBootMarker(ctx)
+		c.inst.deps.CloseManager(s.Manager)
 	}
 }
 
 // preserveDisabled marks the layouts, so that neither the change nor its undo enables a disabled service. Switching to
 // another manager is an install, which does enable it.
 func (c *serviceChange) preserveDisabled(ctx context.Context) {
-	s, err := c.openService(ctx, c.old)
+	s, err := c.launchServicePlugin(ctx, c.oldLayout)
 	if err != nil {
 		return
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
-	s.State = c.state
-	c.old.Disabled, _ = s.Disabled(ctx)
-	c.next.Disabled = c.old.Disabled && !c.switchesManager()
+	defer c.inst.deps.CloseManager(s.Manager)
+	s.FilesState = c.priorState
+	c.oldLayout.DisabledAtBoot, _ = s.DisabledStatus(ctx)
+	c.nextLayout.DisabledAtBoot = c.oldLayout.DisabledAtBoot && !c.switchesManager()
 }

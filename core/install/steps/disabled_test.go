@@ -13,7 +13,7 @@ import (
 
 // stoppedService is a service manager whose service is down.
 type stoppedService struct {
-	osservice.Manager
+	osservice.ManagerPlugin
 	enabled bool
 }
 
@@ -26,19 +26,19 @@ func (s stoppedService) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Status,
 
 func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 	for _, enabled := range []bool{true, false} {
-		env := &Setup{OnStep: func(wire.Step) {}, Noticef: t.Logf, Verbosef: t.Logf}
+		env := &Deps{OnStep: func(wire.Step) {}, Progressf: t.Logf, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
-		inst.Record = &wire.ServiceRecord{Manager: "systemd"}
-		inst.Manager = stoppedService{enabled: enabled}
-		op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
+		inst.ServiceRecord = &wire.ServiceRecord{Manager: "systemd"}
+		inst.ManagerPlugin = stoppedService{enabled: enabled}
+		op := NewAgentDownUpdate(env.NewStepRunner(""), inst, &artifact.Artifact{ID: "new"})
 		op.requireIdle = func(context.Context) error { return errors.New("the update has begun") }
 		if _, err := op.Run(t.Context()); HasCode(err, "stopped") == enabled {
 			t.Errorf("update, enabled %t: got %v", enabled, err)
 		}
 
-		inst.Manager = stoppedService{enabled: enabled}
-		change := VersionChange{Progress: op.progress, Inst: inst, AgentDown: true}
-		if _, err := ReturnToPrevious(t.Context(), change); HasCode(err, "stopped") == enabled {
+		inst.ManagerPlugin = stoppedService{enabled: enabled}
+		change := VersionChange{Runner: op.runner, Inst: inst, AgentDown: true}
+		if _, err := RollBackToPrevious(t.Context(), change); HasCode(err, "stopped") == enabled {
 			t.Errorf("rollback, enabled %t: got %v", enabled, err)
 		}
 	}
@@ -46,14 +46,14 @@ func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 
 func TestNewServiceFilesKeepServiceDisabled(t *testing.T) { // R29
 	for _, enabled := range []bool{true, false} {
-		c := &serviceChange{inst: withTwoVersions(t, &Setup{Verbosef: t.Logf})}
-		c.launch = func(context.Context, string, string) (osservice.Manager, error) {
+		c := &serviceChange{inst: withTwoVersions(t, &Deps{Verbosef: t.Logf})}
+		c.launchPlugin = func(context.Context, string, string) (osservice.ManagerPlugin, error) {
 			return stoppedService{enabled: enabled}, nil
 		}
 
 		c.preserveDisabled(t.Context())
-		if c.next.Disabled == enabled || c.old.Disabled == enabled {
-			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.next.Disabled, c.old.Disabled)
+		if c.nextLayout.DisabledAtBoot == enabled || c.oldLayout.DisabledAtBoot == enabled {
+			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.nextLayout.DisabledAtBoot, c.oldLayout.DisabledAtBoot)
 		}
 	}
 }

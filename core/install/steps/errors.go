@@ -12,8 +12,8 @@ import (
 // HasCode reports whether err is an error with the given code.
 func HasCode(err error, code string) bool { return err != nil && fault.Of(err).Code == code }
 
-// UnknownAtPlane reports whether err means that the plane has no such machine, or has deleted it.
-func UnknownAtPlane(err error) bool {
+// IsMachineUnknown reports whether err means that the plane has no such machine, or has deleted it.
+func IsMachineUnknown(err error) bool {
 	f := fault.Of(err)
 	return f != nil && (f.Code == wire.CodeDeleted || f.ExitStatus == fault.NotFound)
 }

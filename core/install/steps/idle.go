@@ -13,17 +13,17 @@ import (
 
 // RequireIdle returns an error with the code CodeDeferred while sessions run or a workspace is being changed (R4).
 func (inst *Installation) RequireIdle(ctx context.Context) error {
-	st, err := inst.awaitStableStatus(ctx)
+	st, err := inst.statusAfterSessionsExit(ctx)
 	if err != nil {
 		return err
 	}
 	return inst.deferIfBusy(st)
 }
 
-// requireUnused is stricter than requireIdle: forwards and copies also count. It does not wait for session hosts
+// requireIdleNoTransfers is stricter than RequireIdle: forwards and copies also count. It does not wait for session hosts
 // to exit.
-func (inst *Installation) requireUnused(ctx context.Context) error {
-	st, err := inst.Status(ctx)
+func (inst *Installation) requireIdleNoTransfers(ctx context.Context) error {
+	st, err := inst.AgentStatus(ctx)
 	if err != nil {
 		return err
 	}
@@ -42,10 +42,10 @@ func (inst *Installation) requireUnused(ctx context.Context) error {
 	return nil
 }
 
-// requireOnlySessions is like RequireIdle, but accepts sessions that do not run an order.
-func (inst *Installation) requireOnlySessions(ctx context.Context) error {
+// requireIdleExceptSessions is like RequireIdle, but accepts sessions that do not run an order.
+func (inst *Installation) requireIdleExceptSessions(ctx context.Context) error {
 	var list *wire.Sessions
-	st, err := inst.statusThen(ctx, func(a Agent) (err error) {
+	st, err := inst.statusThenRequest(ctx, func(a Agent) (err error) {
 		list, err = a.Sessions(ctx)
 		return err
 	})
@@ -63,7 +63,7 @@ func (inst *Installation) requireOnlySessions(ctx context.Context) error {
 		return nil
 	}
 	return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", work).
-		WithHint("to update once that has finished, run: fleet update %s --now --wait", inst.Machine)
+		WithHint("to update once that has finished, run: fleet update %s --now --wait", inst.MachineID)
 }
 
 // runsOrder reports whether a session is running an order other than a relayed connection.
@@ -74,22 +74,22 @@ func isRunning(s wire.Session) bool {
 }
 
 const (
-	// workTimeout limits awaitOnlySessions. It leaves half of an update order's hour for the update.
+	// workTimeout limits awaitIdleExceptSessions. It leaves half of an update order's hour for the update.
 	workTimeout      = 30 * time.Minute
 	workPollInterval = 3 * time.Second
 )
 
-// awaitOnlySessions waits while requireOnlySessions would defer an update. The update's own steps report all errors.
-func (inst *Installation) awaitOnlySessions(ctx context.Context, report func(wire.Step)) {
+// awaitIdleExceptSessions waits while requireIdleExceptSessions would defer an update. The update's own steps report all errors.
+func (inst *Installation) awaitIdleExceptSessions(ctx context.Context, report func(wire.Step)) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 
-	err := inst.requireOnlySessions(ctx)
+	err := inst.requireIdleExceptSessions(ctx)
 	if HasCode(err, wire.CodeDeferred) {
 		report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
 	}
 	for HasCode(err, wire.CodeDeferred) && backoff.Sleep(ctx, workPollInterval) {
-		err = inst.requireOnlySessions(ctx)
+		err = inst.requireIdleExceptSessions(ctx)
 	}
 }
 
@@ -97,10 +97,10 @@ func (inst *Installation) deferIfBusy(st wire.AgentStatus) error {
 	switch {
 	case st.Sessions > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", describeRunningSessions(st.Sessions)).
-			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait\nto update while they keep running, run: fleet update %[1]s --now", inst.Machine)
+			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait\nto update while they keep running, run: fleet update %[1]s --now", inst.MachineID)
 	case st.Workspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
-			WithHint("to update once that has finished, run: fleet update %s --wait", inst.Machine)
+			WithHint("to update once that has finished, run: fleet update %s --wait", inst.MachineID)
 	}
 	return nil
 }
@@ -108,10 +108,10 @@ func (inst *Installation) deferIfBusy(st wire.AgentStatus) error {
 // sessionExitTimeout limits how long an update waits for session hosts to exit after their commands have ended.
 const sessionExitTimeout = 10 * time.Second
 
-// awaitStableStatus returns agentd's status. agentd counts a session until the session host has saved the exit code,
+// statusAfterSessionsExit returns agentd's status. agentd counts a session until the session host has saved the exit code,
 // which happens shortly after `fleet exec` returns. If the commands of all counted sessions have already ended,
-// awaitStableStatus waits for the count to reach 0.
-func (inst *Installation) awaitStableStatus(ctx context.Context) (wire.AgentStatus, error) {
+// statusAfterSessionsExit waits for the count to reach 0.
+func (inst *Installation) statusAfterSessionsExit(ctx context.Context) (wire.AgentStatus, error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return wire.AgentStatus{}, err

@@ -100,7 +100,7 @@ func TestUpdateNowWaitsOnlyForOrdersAndWorkspaces(t *testing.T) { // R4
 				a.status = wire.AgentStatus{Sessions: 2, Workspaces: c.workspaces}
 				inst := &Installation{Conn: toAgent{agent: inSessionAgent{a, "own"}}}
 
-				inst.awaitOnlySessions(t.Context(), func(wire.Step) {})
+				inst.awaitIdleExceptSessions(t.Context(), func(wire.Step) {})
 				if got := time.Since(began); got != c.want {
 					t.Errorf("waited %s, want %s", got, c.want)
 				}

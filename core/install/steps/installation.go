@@ -24,62 +24,62 @@ import (
 // Installation is one data directory on a machine, with its versions, its service and its agent. Its methods read
 // and change these. It does not know which operation calls them.
 type Installation struct {
-	setup  *Setup
-	Conn   Connection
-	Facts  *hostshell.Facts
-	Remote *hostshell.PluginHost // runs scripts over conn, also as root, and serves the plugins
-	Scope  string
-	Dirs   agentpath.Dirs
+	deps        *Deps
+	Conn        Connection
+	Facts       *hostshell.Facts
+	RemoteShell *hostshell.PluginHost // runs scripts over Conn, also as root, and serves the plugins
+	Scope       string
+	Dirs        agentpath.Dirs
 
 	InstallationID secret.Text         // the installation ID
 	DiskState      diskState           // the state when the installation was read
-	Record         *wire.ServiceRecord // the service record on the machine, or nil
+	ServiceRecord  *wire.ServiceRecord // the service record on the machine, or nil
 
-	Manager      osservice.Manager  // nil until a plugin is needed
-	detection    *sdk.Detection     // the result of manager.Detect; nil until Detect has run
-	serviceState servicestate.State // read together with the start of Manager
+	ManagerPlugin    osservice.ManagerPlugin // nil until a plugin is needed
+	managerDetection *sdk.Detection          // the result of the plugin's Detect; nil until Detect has run
+	serviceState     servicestate.State      // read together with the start of ManagerPlugin
 	// undoOverwrite returns to the edited service files that this operation replaced. It is nil if there are none.
 	undoOverwrite func(context.Context) error
 
-	Machine          string // the machine ID; "" until the plane or the agent has named it
+	MachineID        string // the machine ID; "" until the plane or the agent has named it
 	planeURL         string // for hints
 	HasNewCredential bool   // a credential has just been written, so agentd may not have read it yet
 }
 
 // NewInstallation describes the installation in dirs. It reads nothing, and the directories need not exist.
-func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs agentpath.Dirs) *Installation {
+func (e *Deps) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs agentpath.Dirs) *Installation {
 	remote := hostshell.NewPluginHost(conn, facts)
 	remote.Phase = sdk.PhaseChange
 	remote.Scope = sdk.Scope(scope)
 	remote.DataDir = dirs.Data
-	remote.OnProgress = func(m string) { e.Noticef("%s", m) }
-	return &Installation{setup: e, Conn: conn, Facts: facts, Remote: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
+	remote.OnProgress = func(m string) { e.Progressf("%s", m) }
+	return &Installation{deps: e, Conn: conn, Facts: facts, RemoteShell: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
 }
 
 // waitForLock takes the lock, and waits for another install to finish if necessary. The following steps then see
 // that install's changes.
 func (inst *Installation) waitForLock(ctx context.Context) error {
 	try := func() error { return inst.Conn.TryLock(ctx, inst.Dirs.Data) }
-	waiting := func() { inst.setup.Noticef("connect: waiting for another install for this account on the machine") }
-	return lock.Wait(ctx, try, waiting)
+	waiting := func() { inst.deps.Progressf("connect: waiting for another install for this account on the machine") }
+	return lock.RetryWhileHeld(ctx, try, waiting)
 }
 
-// Read reads the service record and the state of the installation.
-func (inst *Installation) Read(ctx context.Context) error {
-	record, err := inst.ReadRecord(ctx)
+// LoadRecordAndState reads the service record and the state of the installation.
+func (inst *Installation) LoadRecordAndState(ctx context.Context) error {
+	record, err := inst.ReadServiceRecord(ctx)
 	if err != nil {
 		return err
 	}
-	inst.UseRecord(record)
-	return inst.ReadState(ctx)
+	inst.SetServiceRecord(record)
+	return inst.LoadOrInitState(ctx)
 }
 
-// LockAndRead prepares the installation for a change.
-func (inst *Installation) LockAndRead(ctx context.Context) error {
+// LockAndLoad prepares the installation for a change.
+func (inst *Installation) LockAndLoad(ctx context.Context) error {
 	if err := inst.waitForLock(ctx); err != nil {
 		return err
 	}
-	return inst.Read(ctx)
+	return inst.LoadRecordAndState(ctx)
 }
 
 // diskState describes the state of an existing installation.
@@ -92,7 +92,7 @@ type diskState struct {
 	SkippedVersion    string // content hash of a version that automatic updates must skip, `unreadable`, or ""
 }
 
-// SkippedUnreadable is the value of DiskState.Skipped if agentpath.SkippedVersionFile exists but does not contain a valid version.
+// SkippedUnreadable is the value of DiskState.SkippedVersion if agentpath.SkippedVersionFile exists but does not contain a valid version.
 // Automatic updates then skip every version.
 const SkippedUnreadable = "unreadable"
 
@@ -119,12 +119,12 @@ cat "$f" || exit 1
 [ -e "$1/held" ] && { h=$(cat "$1/held") && [ ${#h} = 64 ] || h=` + SkippedUnreadable + `; printf 'held %s\n' "$h"; }
 true`
 
-// ReadState reads the installation ID and the state of the installation, and creates the ID
+// LoadOrInitState reads the installation ID and the state of the installation, and creates the ID
 // if there is none.
-func (inst *Installation) ReadState(ctx context.Context) error {
+func (inst *Installation) LoadOrInitState(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
-	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{
+	out, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{
 		Args:        []string{inst.Dirs.Data},
 		InlineStdin: []byte(hex.EncodeToString(id[:]) + "\n"),
 		Body:        installationScript,
@@ -185,15 +185,15 @@ chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
 
-	if _, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
+	if _, err := inst.RemoteShell.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
 	}
 
 	return nil
 }
 
-// CheckSudo checks whether sudo works, but only if the scope requires root.
-func CheckSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
+// DetectSudoIfNeeded checks whether sudo works, but only if the scope requires root.
+func DetectSudoIfNeeded(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
 	if scope == agentpath.ScopeSystem && facts.UID != 0 {
 		facts.HasPasswordlessSudo, err = conn.HasPasswordlessSudo(ctx)
 	}
@@ -201,15 +201,17 @@ func CheckSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, sco
 }
 
 // InstallCommand returns the `fleet install` command line for this host, for use in hints.
-func (inst *Installation) InstallCommand() string { return inst.Conn.Destination().Command("install") }
+func (inst *Installation) InstallCommand() string {
+	return inst.Conn.Destination().FleetCommandLine("install")
+}
 
 // UninstallCommand returns the `fleet uninstall` command line for this host and scope, for use in hints. With the ID of a
 // machine, the command cannot remove a later installation.
 func (inst *Installation) UninstallCommand(scope, machine string) string {
 	if wire.IsMachineID(machine) {
-		return inst.Conn.Destination().Command("uninstall", "--scope", scope, "--only-id", machine)
+		return inst.Conn.Destination().FleetCommandLine("uninstall", "--scope", scope, "--only-id", machine)
 	}
-	return inst.Conn.Destination().Command("uninstall", "--scope", scope)
+	return inst.Conn.Destination().FleetCommandLine("uninstall", "--scope", scope)
 }
 
 // AgentdCommand returns the command line that runs the installed agentd with the given subcommand.

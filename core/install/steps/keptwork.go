@@ -29,9 +29,9 @@ for f in "$1"/workspaces/.records/*.kept "$to"/.records/*.kept; do
   [ ! -e "$d" ] || printf '%s\n' "$d"
 done`
 
-// SaveKeptWork keeps RemoveFiles from deleting the work that the agent has moved aside.
-func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
-	out, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
+// RescueUnsavedWork keeps RemoveFiles from deleting the work that the agent has moved aside.
+func (inst *Installation) RescueUnsavedWork(ctx context.Context, p *StepRunner) error {
+	out, err := inst.RemoteShell.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}

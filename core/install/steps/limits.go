@@ -29,37 +29,37 @@ var limitNames = map[string]string{
 // the file $1 exists.
 const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLimit'; [ ! -e "$1" ] || echo exists`
 
-// limitsFile returns the path of the drop-in, or "" if the service has none. The file name sorts before
+// limitsDropInPath returns the path of the drop-in, or "" if the service has none. The file name sorts before
 // override.conf, which systemctl edit writes, so that a person's own settings take precedence.
-func limitsFile(rec *wire.ServiceRecord) string {
+func limitsDropInPath(rec *wire.ServiceRecord) string {
 	if rec.Scope != agentpath.ScopeSystem || rec.Manager != osservice.Systemd {
 		return ""
 	}
 	return "/etc/systemd/system/" + path.Base(rec.Unit) + ".d/login-limits.conf"
 }
 
-// RaiseLimits writes or removes the drop-in of a registered service. It reports whether the drop-in has changed.
-func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service) (changed bool, err error) {
-	file := limitsFile(inst.Record)
+// UpdateLimitsDropIn writes or removes the drop-in of a registered service. It reports whether the drop-in has changed.
+func (inst *Installation) UpdateLimitsDropIn(ctx context.Context, s *osservice.Service) (changed bool, err error) {
+	file := limitsDropInPath(inst.ServiceRecord)
 	if file == "" {
 		return false, nil
 	}
 
-	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{file}, Body: limitsScript})
+	out, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{file}, Body: limitsScript})
 	if err != nil {
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
 
 	if !strings.Contains(string(out), "DefaultLimit") {
-		inst.setup.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
+		inst.deps.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
 		return false, nil
 	}
 
-	if lines := higherLimits(string(out)); lines != "" {
-		changed, err = inst.Remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
+	if lines := raisedLimitSettings(string(out)); lines != "" {
+		changed, err = inst.RemoteShell.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
 	} else if strings.HasSuffix(string(out), "exists\n") {
 		changed = true
-		err = inst.removeLimits(ctx)
+		err = inst.removeLimitsDropIn(ctx)
 	}
 	if err != nil || !changed {
 		return false, err
@@ -68,9 +68,9 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 	return true, s.Manager.Reload(ctx, s.Host, s.Spec)
 }
 
-// removeLimits removes the drop-in.
-func (inst *Installation) removeLimits(ctx context.Context) error {
-	file := limitsFile(inst.Record)
+// removeLimitsDropIn removes the drop-in.
+func (inst *Installation) removeLimitsDropIn(ctx context.Context) error {
+	file := limitsDropInPath(inst.ServiceRecord)
 	if file == "" {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (inst *Installation) removeLimits(ctx context.Context) error {
 
 // removeAsRoot removes a file, and its directory if that is empty.
 func (inst *Installation) removeAsRoot(ctx context.Context, file string) error {
-	if _, err := inst.Remote.RunForOutput(ctx, true, hostshell.Script{
+	if _, err := inst.RemoteShell.RunForOutput(ctx, true, hostshell.Script{
 		Args: []string{file},
 		Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`,
 	}); err != nil {
@@ -88,9 +88,9 @@ func (inst *Installation) removeAsRoot(ctx context.Context, file string) error {
 	return nil
 }
 
-// higherLimits returns a systemd unit setting for each hard limit that is higher for the SSH login than for a system
+// raisedLimitSettings returns a systemd unit setting for each hard limit that is higher for the SSH login than for a system
 // service. The soft limit keeps its default. `out` is the output of limitsScript.
-func higherLimits(out string) (settings string) {
+func raisedLimitSettings(out string) (settings string) {
 	defaults := map[string]string{}
 	for line := range strings.Lines(out) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok {

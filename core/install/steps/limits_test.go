@@ -22,7 +22,7 @@ DefaultLimitRTPRIO=0
 DefaultLimitRTPRIOSoft=0
 `
 
-	if got, want := higherLimits(out), "LimitNOFILE=1024:1048576\nLimitMEMLOCK=65536:infinity\nLimitRTPRIO=0:95\n"; got != want {
+	if got, want := raisedLimitSettings(out), "LimitNOFILE=1024:1048576\nLimitMEMLOCK=65536:infinity\nLimitRTPRIO=0:95\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -13,33 +13,33 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// Local updates or removes an installation on the machine on which this program runs. It uses the
+// LocalMaintainer updates or removes an installation on the machine on which this program runs. It uses the
 // same steps, scripts and lock as an installer that connects over SSH. There are two differences:
 //
 //   - No person is logged in to the plane, so an uninstall cannot delete the machine record.
 //   - The program can itself run in a session, for example as an order. That session neither defers an update
 //     nor prevents an uninstall.
-type Local struct {
-	Dirs      agentpath.Dirs
-	SessionID string // the ID of the session in which this program runs, or ""
+type LocalMaintainer struct {
+	Dirs         agentpath.Dirs
+	OwnSessionID string // the ID of the session in which this program runs, or ""
 	// NoDowngrade makes Update refuse a version that is older than the one that runs.
 	NoDowngrade bool
 	// AllowedLosses has the plugins that Update may remove or downgrade.
-	AllowedLosses artifact.AllowedLosses
-	// The other fields have the same meaning as in Env.
-	StayUp                time.Duration
-	BesideSessions        bool
+	AllowedLosses artifact.AllowedPluginLosses
+	// The other fields have the same meaning as in Deps.
+	RequiredUptime        time.Duration
+	AllowRunningSessions  bool
 	OverwriteServiceFiles bool
-	LaunchManager         func(ctx context.Context, name string) (osservice.Manager, error)
+	LaunchManager         func(ctx context.Context, name string) (osservice.ManagerPlugin, error)
 	OnStep                func(wire.Step)
 	Notef                 func(format string, args ...any)
 }
 
-// openInstallation runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
-// caller must call stopManager.
-func (l Local) openInstallation(ctx context.Context, p *Progress, lockAndRead func(*Installation, context.Context) error) (inst *Installation, err error) {
-	err = p.RunRequired(ctx, "lock", func(ctx context.Context) (err error) {
-		if inst, err = l.findInstallation(ctx, p.setup); err != nil {
+// findAndLock runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
+// caller must call CloseManagerPlugin.
+func (l LocalMaintainer) findAndLock(ctx context.Context, p *StepRunner, lockAndRead func(*Installation, context.Context) error) (inst *Installation, err error) {
+	err = p.RunSimpleStep(ctx, "lock", func(ctx context.Context) (err error) {
+		if inst, err = l.findInstallation(ctx, p.deps); err != nil {
 			return err
 		}
 		p.Result.Host = inst.Facts.HostName
@@ -49,19 +49,19 @@ func (l Local) openInstallation(ctx context.Context, p *Progress, lockAndRead fu
 }
 
 // findInstallation returns the installation in l.Dirs, neither locked nor read.
-func (l Local) findInstallation(ctx context.Context, env *Setup) (*Installation, error) {
-	conn := localConnection{sessionID: l.SessionID}
+func (l LocalMaintainer) findInstallation(ctx context.Context, env *Deps) (*Installation, error) {
+	conn := localConnection{ownSessionID: l.OwnSessionID}
 	facts, err := conn.CollectFacts(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := Survey(ctx, conn, facts.Home, l.Dirs.Data)
+	all, err := SurveyInstallations(ctx, conn, facts.Home, l.Dirs.Data)
 	if err != nil {
 		return nil, err
 	}
 
-	if rival := all.OtherHostRunning(HostOf(facts), l.Dirs.Data); rival != "" {
+	if rival := all.OtherHostRunning(HostIdentityOf(facts), l.Dirs.Data); rival != "" {
 		return nil, errHostConflict(rival, l.Dirs.Data)
 	}
 
@@ -75,19 +75,19 @@ func (l Local) findInstallation(ctx context.Context, env *Setup) (*Installation,
 		scope = record.Scope
 	}
 
-	if err := CheckSudo(ctx, conn, facts, scope); err != nil {
+	if err := DetectSudoIfNeeded(ctx, conn, facts, scope); err != nil {
 		return nil, err
 	}
 
 	return env.NewInstallation(conn, facts, scope, l.Dirs), nil
 }
 
-func (l Local) newProgress() *Progress {
-	env := &Setup{StayUp: l.StayUp, OverwriteServiceFiles: l.OverwriteServiceFiles, LaunchManager: l.LaunchManager, OnStep: l.OnStep, Noticef: func(string, ...any) {}}
-	env.BesideSessions = l.BesideSessions
+func (l LocalMaintainer) newStepRunner() *StepRunner {
+	env := &Deps{RequiredUptime: l.RequiredUptime, OverwriteServiceFiles: l.OverwriteServiceFiles, LaunchManager: l.LaunchManager, OnStep: l.OnStep, Progressf: func(string, ...any) {}}
+	env.AllowRunningSessions = l.AllowRunningSessions
 	env.Verbosef = l.Notef
 	env.Warnf = l.Notef
-	return env.NewProgress("")
+	return env.NewStepRunner("")
 }
 
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
@@ -113,31 +113,31 @@ func withLocalHint(err error) error {
 // Update updates the installation to a verified artifact, like Env.Update. If agentd is down, there is
 // no trial run: the new version becomes current at once, as in an install. Update then rolls back
 // unless the plane answers a check-in from the new version.
-func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
-	p := l.newProgress()
+func (l LocalMaintainer) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
+	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.update(ctx, p, a))
 }
 
-func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) error {
+func (l LocalMaintainer) update(ctx context.Context, p *StepRunner, art *artifact.Artifact) error {
 	// The plane cannot hold the order of such an update for a workspace script, so wait here, before taking the lock.
-	if l.BesideSessions {
-		unlocked, err := l.findInstallation(ctx, p.setup)
+	if l.AllowRunningSessions {
+		unlocked, err := l.findInstallation(ctx, p.deps)
 		if err != nil {
 			return err
 		}
-		unlocked.awaitOnlySessions(ctx, l.OnStep)
+		unlocked.awaitIdleExceptSessions(ctx, l.OnStep)
 	}
 
-	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndRead)
+	inst, err := l.findAndLock(ctx, p, (*Installation).LockAndLoad)
 	if err != nil {
 		return err
 	}
-	defer inst.StopManager()
+	defer inst.CloseManagerPlugin()
 
 	return l.updateLocked(ctx, p, inst, art)
 }
 
-func (l Local) updateLocked(ctx context.Context, p *Progress, inst *Installation, art *artifact.Artifact) error {
+func (l LocalMaintainer) updateLocked(ctx context.Context, p *StepRunner, inst *Installation, art *artifact.Artifact) error {
 	// A 64-bit ARM kernel runs both arm and arm64, so the platform of this program is also valid.
 	platform := art.Manifest.OS + "/" + art.Manifest.Arch
 	if platform != inst.Facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
@@ -148,33 +148,33 @@ func (l Local) updateLocked(ctx context.Context, p *Progress, inst *Installation
 		return err
 	}
 
-	st, err := inst.prepareSwitch(ctx)
+	st, err := inst.checkLocalSwitch(ctx)
 	switch {
 	case err != nil:
 	case st == nil:
-		_, err = RepairingUpdate(p, inst, art).Run(ctx)
+		_, err = NewAgentDownUpdate(p, inst, art).Run(ctx)
 	case l.NoDowngrade && artifact.Newer(st.Version, art.Manifest.Version):
 		err = fault.New(fault.Refused, "downgrade", "the agent keeps version %s, because %s is older", st.Version, art.Manifest.Version)
 	default:
-		_, err = RequestedUpdate(p, inst, art).Run(ctx)
+		_, err = NewRequestedUpdate(p, inst, art).Run(ctx)
 	}
 
 	return err
 }
 
-// prepareSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
+// checkLocalSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
 // agentd is down.
-func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus, error) {
+func (inst *Installation) checkLocalSwitch(ctx context.Context) (*wire.AgentStatus, error) {
 	switch {
 	case inst.DiskState.HasStopLatch:
 		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent because a user stopped it").
 			WithHint("%s", inst.AgentdCommand("start"))
-	case inst.Record == nil:
+	case inst.ServiceRecord == nil:
 		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
 			WithHint("to finish the installation, create a bundle with fleet artifact bundle, and run it on the machine with sh")
 	}
 
-	st, err := inst.Status(ctx)
+	st, err := inst.AgentStatus(ctx)
 	if err != nil {
 		inst.planeURL = "the plane" // the real URL is unknown
 		return nil, nil
@@ -184,61 +184,61 @@ func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus,
 		return nil, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
 	}
 
-	inst.Machine = st.Machine
+	inst.MachineID = st.Machine
 	inst.planeURL = st.Plane
 	return &st, nil
 }
 
 // Rollback returns to the version before the last update, like Env.Rollback.
-func (l Local) Rollback(ctx context.Context) (*wire.Install, error) {
-	p := l.newProgress()
+func (l LocalMaintainer) Rollback(ctx context.Context) (*wire.Install, error) {
+	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.rollback(ctx, p))
 }
 
-func (l Local) rollback(ctx context.Context, p *Progress) error {
-	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndRead)
+func (l LocalMaintainer) rollback(ctx context.Context, p *StepRunner) error {
+	inst, err := l.findAndLock(ctx, p, (*Installation).LockAndLoad)
 	if err != nil {
 		return err
 	}
-	defer inst.StopManager()
+	defer inst.CloseManagerPlugin()
 
-	st, err := inst.prepareSwitch(ctx)
+	st, err := inst.checkLocalSwitch(ctx)
 	if err != nil {
 		return err
 	}
 
-	change := VersionChange{Progress: p, Inst: inst, AgentDown: st == nil}
+	change := VersionChange{Runner: p, Inst: inst, AgentDown: st == nil}
 	if inst.IsOnTrial(ctx) {
 		return AbortTrial(ctx, change)
 	}
 
-	_, err = ReturnToPrevious(ctx, change)
+	_, err = RollBackToPrevious(ctx, change)
 	return err
 }
 
 // CheckUninstall is a dry run: it returns an error if Uninstall would refuse to proceed.
-func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
-	p := l.newProgress()
-	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndReadToRemove)
+func (l LocalMaintainer) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	p := l.newStepRunner()
+	inst, err := l.findAndLock(ctx, p, (*Installation).LockForRemoval)
 	if err != nil {
 		return p.Result, withLocalHint(err)
 	}
-	defer inst.StopManager()
+	defer inst.CloseManagerPlugin()
 	return p.Result, withLocalHint(l.checkMayUninstall(ctx, p, inst, acceptLostWork))
 }
 
 // Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
-func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
-	p := l.newProgress()
+func (l LocalMaintainer) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	p := l.newStepRunner()
 	return p.Result, withLocalHint(l.uninstall(ctx, p, acceptLostWork))
 }
 
-func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) error {
-	inst, err := l.openInstallation(ctx, p, (*Installation).LockAndReadToRemove)
+func (l LocalMaintainer) uninstall(ctx context.Context, p *StepRunner, acceptLostWork bool) error {
+	inst, err := l.findAndLock(ctx, p, (*Installation).LockForRemoval)
 	if err != nil {
 		return err
 	}
-	defer inst.StopManager()
+	defer inst.CloseManagerPlugin()
 
 	if err := l.checkMayUninstall(ctx, p, inst, acceptLostWork); err != nil {
 		return err
@@ -246,32 +246,32 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 
 	// An agent that does not answer is removed all the same. The plane then cannot tell this from a shutdown, and
 	// `fleet uninstall --or-order` keeps the machine's record.
-	inst.statusThen(ctx, func(a Agent) error { return a.AnnounceStop(ctx, wire.ReasonUninstall) })
-	if err := p.RunStep(ctx, "service", inst.Unregister); err != nil {
+	inst.statusThenRequest(ctx, func(a Agent) error { return a.AnnounceStop(ctx, wire.ReasonUninstall) })
+	if err := p.RunStep(ctx, "service", inst.UnregisterService); err != nil {
 		return err
 	}
 
 	if !acceptLostWork {
-		if err := inst.SaveKeptWork(ctx, p); err != nil {
+		if err := inst.RescueUnsavedWork(ctx, p); err != nil {
 			return err
 		}
 	}
 
-	inst.StopManager() // stop the plugin first, because it has files in the data directory
-	return p.RunStep(ctx, "files", inst.removeOwnFiles)
+	inst.CloseManagerPlugin() // stop the plugin first, because it has files in the data directory
+	return p.RunStep(ctx, "files", inst.removeUnlessCustomDir)
 }
 
-func (l Local) checkMayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
+func (l LocalMaintainer) checkMayUninstall(ctx context.Context, p *StepRunner, inst *Installation, acceptLostWork bool) error {
 	if inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0 && !inst.Facts.HasPasswordlessSudo {
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
 	}
 
-	if inst.Record != nil {
-		if err := inst.startManager(ctx); err != nil {
+	if inst.ServiceRecord != nil {
+		if err := inst.ensureManagerPlugin(ctx); err != nil {
 			return err
 		}
-	} else if _, err := inst.Status(ctx); err == nil {
+	} else if _, err := inst.AgentStatus(ctx); err == nil {
 		return fault.New(fault.Refused, "no_service", "the agent is not running as a service, so uninstall cannot stop it").
 			WithHint("%s", inst.AgentdCommand("stop"))
 	}
@@ -280,5 +280,5 @@ func (l Local) checkMayUninstall(ctx context.Context, p *Progress, inst *Install
 		return nil
 	}
 
-	return p.RunRequired(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.SessionID) })
+	return p.RunSimpleStep(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.OwnSessionID) })
 }

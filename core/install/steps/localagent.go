@@ -17,13 +17,13 @@ import (
 
 // OpenAgent connects to the local agentd.
 func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent, error) {
-	c := agentclient.New(runtimeDir(d.Runtime))
+	c := agentclient.New(runtimeDirDialer(d.Runtime))
 	if err := c.PrefetchToken(ctx); err != nil {
 		return nil, err
 	}
-	if l.sessionID != "" {
-		// Verify l.sessionID: the session may have ended, or may belong to another installation.
-		if s, err := c.Session(ctx, l.sessionID); err == nil && s.State == wire.SessionRunning {
+	if l.ownSessionID != "" {
+		// Verify l.ownSessionID: the session may have ended, or may belong to another installation.
+		if s, err := c.Session(ctx, l.ownSessionID); err == nil && s.State == wire.SessionRunning {
 			return inSessionAgent{NewClientAgent(c), s.ID}, nil
 		}
 	}
@@ -34,7 +34,7 @@ func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent
 // session from the running sessions.
 type inSessionAgent struct {
 	Agent
-	sessionID string // the session's ID
+	ownSessionID string // the session's ID
 }
 
 func (a inSessionAgent) Sessions(ctx context.Context) (*wire.Sessions, error) {
@@ -43,7 +43,7 @@ func (a inSessionAgent) Sessions(ctx context.Context) (*wire.Sessions, error) {
 		return nil, err
 	}
 
-	list.Sessions = slices.DeleteFunc(list.Sessions, func(s wire.Session) bool { return s.ID == a.sessionID })
+	list.Sessions = slices.DeleteFunc(list.Sessions, func(s wire.Session) bool { return s.ID == a.ownSessionID })
 	return list, nil
 }
 
@@ -53,24 +53,24 @@ func (a inSessionAgent) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return st, err
 }
 
-// Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which would
+// RestartAsVersion defers the update only if other sessions are running. It cannot leave that decision to agentd, which would
 // also count this program's own session. A session that starts just after the decision survives the update (R34).
-func (a inSessionAgent) Update(ctx context.Context, id string, besideSessions bool) error {
+func (a inSessionAgent) RestartAsVersion(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {
 		return err
 	}
-	return a.Agent.Update(ctx, id, besideSessions || st.Sessions+st.Workspaces == 0)
+	return a.Agent.RestartAsVersion(ctx, id, besideSessions || st.Sessions+st.Workspaces == 0)
 }
 
-// runtimeDir is the directory of agentd's sockets on this machine. It implements agentclient.Dialer.
-type runtimeDir string
+// runtimeDirDialer is the directory of agentd's sockets on this machine. It implements agentclient.Dialer.
+type runtimeDirDialer string
 
-func (d runtimeDir) Dial(ctx context.Context) (net.Conn, error) {
+func (d runtimeDirDialer) Dial(ctx context.Context) (net.Conn, error) {
 	return d.dial(ctx, agentpath.AgentSocket)
 }
 
-func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
+func (d runtimeDirDialer) dial(ctx context.Context, name string) (net.Conn, error) {
 	c, err := socket.DialPrivate(ctx, path.Join(string(d), name))
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
 	return c, nil
 }
 
-func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
+func (d runtimeDirDialer) Token(ctx context.Context, _ bool) (secret.Text, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, agentpath.MintSocket) }

@@ -13,7 +13,7 @@ import (
 // localConnection reaches the machine on which this program runs.
 type localConnection struct {
 	hostshell.Local
-	sessionID string // the ID of the session in which this program runs, or ""
+	ownSessionID string // the ID of the session in which this program runs, or ""
 }
 
 func (c localConnection) HasPasswordlessSudo(ctx context.Context) (bool, error) {
@@ -32,7 +32,7 @@ func (c localConnection) SendArchive(ctx context.Context, data string, art *arti
 		return "", err
 	}
 
-	res, err := c.Run(ctx, hostshell.Script{Args: []string{ArchivePath(data, art)}, Stdin: bytes.NewReader(b),
+	res, err := c.Run(ctx, hostshell.Script{Args: []string{IncomingArchivePath(data, art)}, Stdin: bytes.NewReader(b),
 		Body: `umask 077; cat > "$1" || { rm -f "$1"; exit 1; }`})
 	if err == nil && res.ExitCode != 0 {
 		err = res.Err()

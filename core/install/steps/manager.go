@@ -11,22 +11,22 @@ import (
 // UserScopeHint is the hint for a machine without a usable service manager.
 const UserScopeHint = "use --scope user, which needs no service manager"
 
-// ChooseManager selects and starts a service-manager plugin. It uses the plugin named by `want`. If that is ""
+// ChooseAndLaunchManager selects and starts a service-manager plugin. It uses the plugin named by `want`. If that is ""
 // or "auto", it uses the plugin in the service record, or else the one with the best score on this machine.
-func (inst *Installation) ChooseManager(ctx context.Context, want string) (err error) {
+func (inst *Installation) ChooseAndLaunchManager(ctx context.Context, want string) (err error) {
 	if want == "auto" {
 		want = ""
 	}
 
-	record := inst.Record
+	record := inst.ServiceRecord
 	if record != nil {
-		if inst.serviceState, err = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data); err != nil {
+		if inst.serviceState, err = osservice.ReadState(ctx, inst.RemoteShell, inst.Dirs.Data); err != nil {
 			return err
 		}
 	}
 
 	if want == "" && record != nil && record.Scope == inst.Scope {
-		if inst.Manager, err = inst.setup.LaunchManager(ctx, record.Manager); err == nil && inst.serviceState.Version == "" {
+		if inst.ManagerPlugin, err = inst.deps.LaunchManager(ctx, record.Manager); err == nil && inst.serviceState.AppliedVersionID == "" {
 			inst.redetectManager(ctx)
 		}
 		return err
@@ -34,49 +34,49 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 
 	managers := plugin.ServiceManagerList{UsableNames: []string{want}}
 	if want == "" {
-		managers = inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
+		managers = inst.deps.ListManagers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
 
 	launcher := osservice.Launcher{
-		Launch:        inst.setup.LaunchManager,
-		Notef:         inst.setup.Verbosef,
-		Warnf:         inst.setup.warn,
-		HostFor:       func(d sdk.Description) sdk.Host { return inst.Remote.ForPlugin(d) },
-		NoManagerHint: UserScopeHint,
+		Launch:              inst.deps.LaunchManager,
+		Notef:               inst.deps.Verbosef,
+		Warnf:               inst.deps.warn,
+		HostFor:             func(d sdk.Description) sdk.Host { return inst.RemoteShell.ForPlugin(d) },
+		NoSystemManagerHint: UserScopeHint,
 	}
 
 	manager, detected, err := launcher.LaunchBest(ctx, managers, inst.Scope)
-	inst.Manager = manager
-	inst.detection = &detected
+	inst.ManagerPlugin = manager
+	inst.managerDetection = &detected
 	return err
 }
 
 // redetectManager asks the plugin again for the details that the machine has no record of. Most plugins work without them.
 func (inst *Installation) redetectManager(ctx context.Context) {
-	if found, err := inst.Manager.Detect(ctx, inst.Remote.ForPlugin(inst.Manager.Description())); err == nil {
-		inst.detection = &found
+	if found, err := inst.ManagerPlugin.Detect(ctx, inst.RemoteShell.ForPlugin(inst.ManagerPlugin.Description())); err == nil {
+		inst.managerDetection = &found
 	}
 }
 
-// startManager starts the plugin of the registered service, unless a plugin runs already.
-func (inst *Installation) startManager(ctx context.Context) error {
-	if inst.Manager != nil {
+// ensureManagerPlugin starts the plugin of the registered service, unless a plugin runs already.
+func (inst *Installation) ensureManagerPlugin(ctx context.Context) error {
+	if inst.ManagerPlugin != nil {
 		return nil
 	}
-	return inst.ChooseManager(ctx, "")
+	return inst.ChooseAndLaunchManager(ctx, "")
 }
 
-// StopManager stops the plugin, if one runs. Every operation that may have started one must call it.
-func (inst *Installation) StopManager() {
-	if inst.Manager != nil {
-		inst.setup.CloseManager(inst.Manager)
+// CloseManagerPlugin stops the plugin, if one runs. Every operation that may have started one must call it.
+func (inst *Installation) CloseManagerPlugin() {
+	if inst.ManagerPlugin != nil {
+		inst.deps.CloseManager(inst.ManagerPlugin)
 	}
-	inst.Manager = nil
-	inst.detection = nil
+	inst.ManagerPlugin = nil
+	inst.managerDetection = nil
 }
 
 // CloseManager stops the plugin of a service manager.
-func (e *Setup) CloseManager(m osservice.Manager) {
+func (e *Deps) CloseManager(m osservice.ManagerPlugin) {
 	if err := m.Close(); err != nil {
 		e.Verbosef("cannot stop the service manager plugin: %v", err)
 	}
@@ -84,39 +84,39 @@ func (e *Setup) CloseManager(m osservice.Manager) {
 
 // ManagerName returns the name of the installation's service manager.
 func (inst *Installation) ManagerName() string {
-	if inst.Manager != nil {
-		return inst.Manager.Description().Name
+	if inst.ManagerPlugin != nil {
+		return inst.ManagerPlugin.Description().Name
 	}
-	if inst.Record != nil {
-		return inst.Record.Manager
+	if inst.ServiceRecord != nil {
+		return inst.ServiceRecord.Manager
 	}
 	return ""
 }
 
 // AgentService describes the agentd service to be managed through inst.Manager.
 func (inst *Installation) AgentService() *osservice.Service {
-	s := inst.serviceFor(inst.Manager)
-	s.Detection = inst.detection
-	s.State = inst.serviceState
-	s.Spec.Details = inst.serviceState.Details
+	s := inst.serviceFor(inst.ManagerPlugin)
+	s.Detection = inst.managerDetection
+	s.FilesState = inst.serviceState
+	s.Spec.Details = inst.serviceState.DetectionDetails
 	if s.Spec.Details == nil && s.Detection != nil {
 		s.Spec.Details = s.Detection.Details
 	}
 	return s
 }
 
-func (inst *Installation) spec() sdk.Spec {
-	spec := osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
-	spec.Name = osservice.RecordedName(inst.Dirs.Data, inst.Record)
+func (inst *Installation) serviceSpec() sdk.Spec {
+	spec := osservice.AgentSpec(inst.Dirs, inst.Scope, inst.Facts.User)
+	spec.Name = osservice.RecordedServiceName(inst.Dirs.Data, inst.ServiceRecord)
 	return spec
 }
 
-func (inst *Installation) writeFile(ctx context.Context, f sdk.File) (changed bool, err error) {
-	return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
+func (inst *Installation) writeServiceFile(ctx context.Context, f sdk.File) (changed bool, err error) {
+	return inst.RemoteShell.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
 }
 
-func (inst *Installation) serviceFor(m osservice.Manager) *osservice.Service {
-	s := &osservice.Service{Manager: m, Host: inst.Remote.ForPlugin(m.Description()), Spec: inst.spec(), WriteFile: inst.writeFile}
+func (inst *Installation) serviceFor(m osservice.ManagerPlugin) *osservice.Service {
+	s := &osservice.Service{Manager: m, Host: inst.RemoteShell.ForPlugin(m.Description()), Spec: inst.serviceSpec(), WriteFile: inst.writeServiceFile}
 	if inst.Facts.UID != 0 {
 		s.TrySudo = func(ctx context.Context) (_ bool, err error) {
 			inst.Facts.HasPasswordlessSudo, err = inst.Conn.HasPasswordlessSudo(ctx)
@@ -128,7 +128,7 @@ func (inst *Installation) serviceFor(m osservice.Manager) *osservice.Service {
 
 // restartService asks the service manager to restart agentd. This works even if agentd is unresponsive.
 func (inst *Installation) restartService(ctx context.Context) error {
-	if err := inst.startManager(ctx); err != nil {
+	if err := inst.ensureManagerPlugin(ctx); err != nil {
 		return err
 	}
 	s := inst.AgentService()

@@ -18,9 +18,9 @@ import (
 
 func TestInstallStepsAreFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		inst := withTwoVersions(t, &Setup{})
+		inst := withTwoVersions(t, &Deps{})
 		data := disk.Watch(inst.Dirs.Data)
-		if _, err := inst.Remote.RunForOutput(t.Context(), false,
+		if _, err := inst.RemoteShell.RunForOutput(t.Context(), false,
 			hostshell.Script{Body: installationScript, Args: []string{data}, InlineStdin: []byte("id\n")}); err != nil {
 			t.Fatal(err)
 		}
@@ -29,17 +29,17 @@ func TestInstallStepsAreFlushed(t *testing.T) { // R6
 		agent := packedAgent(t, "agent", artifact.Plugins)
 		agent.Signature = []byte("verified on the workstation")
 		archive, err := agent.ReadArchive()
-		if err := errors.Join(err, os.WriteFile(ArchivePath(data, agent), archive, 0o600), inst.Unpack(t.Context(), agent)); err != nil {
+		if err := errors.Join(err, os.WriteFile(IncomingArchivePath(data, agent), archive, 0o600), inst.UnpackAndVerify(t.Context(), agent)); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(artifact.VersionDir(data, agent.ID))
 
-		if err := inst.SetCurrent(t.Context(), agent.ID); err != nil {
+		if err := inst.SetCurrentVersion(t.Context(), agent.ID); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(data+"/current", data+"/previous")
 
-		if err := inst.setPrevious(t.Context(), "new"); err != nil {
+		if err := inst.setPreviousVersion(t.Context(), "new"); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(data + "/previous")
@@ -76,13 +76,13 @@ func TestUninstallIsFlushed(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		inst := (&Setup{}).NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, dirs)
-		inst.Remote.Phase = sdk.PhaseChange
-		inst.Record = &wire.ServiceRecord{}
-		inst.Manager = linkingManager{link: home + "/enabled"}
+		inst := (&Deps{}).NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, dirs)
+		inst.RemoteShell.Phase = sdk.PhaseChange
+		inst.ServiceRecord = &wire.ServiceRecord{}
+		inst.ManagerPlugin = linkingManager{link: home + "/enabled"}
 		disk.Watch(home)
 
-		if _, _, err := inst.Unregister(t.Context()); err != nil {
+		if _, _, err := inst.UnregisterService(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(home)
@@ -96,13 +96,13 @@ func TestUninstallIsFlushed(t *testing.T) { // R6
 
 func TestChangedServiceIsFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		inst := withTwoVersions(t, &Setup{})
-		inst.Remote.Phase = sdk.PhaseChange
+		inst := withTwoVersions(t, &Deps{})
+		inst.RemoteShell.Phase = sdk.PhaseChange
 		link := filepath.Join(disk.Watch(inst.Dirs.Data), "enabled")
-		service := &osservice.Service{Manager: linkingManager{link: link}, Host: inst.Remote}
+		service := &osservice.Service{Manager: linkingManager{link: link}, Host: inst.RemoteShell}
 
 		change := &serviceChange{inst: inst}
-		if err := change.activate(t.Context(), service, layout{}); err != nil {
+		if err := change.enableAndRestart(t.Context(), service, serviceLayout{}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(link)
@@ -111,8 +111,8 @@ func TestChangedServiceIsFlushed(t *testing.T) { // R6
 
 func TestRemovalOfRecoveryServiceIsFlushed(t *testing.T) { // R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		inst := withTwoVersions(t, &Setup{})
-		inst.Remote.Phase = sdk.PhaseChange
+		inst := withTwoVersions(t, &Deps{})
+		inst.RemoteShell.Phase = sdk.PhaseChange
 
 		// The link needs its own directory, because removing the journal flushes the data directory.
 		link := filepath.Join(inst.Dirs.Data, "wants", "recovery")
@@ -122,10 +122,10 @@ func TestRemovalOfRecoveryServiceIsFlushed(t *testing.T) { // R6
 		disk.Watch(inst.Dirs.Data)
 
 		change := &serviceChange{inst: inst}
-		change.launch = func(context.Context, string, string) (osservice.Manager, error) {
+		change.launchPlugin = func(context.Context, string, string) (osservice.ManagerPlugin, error) {
 			return linkingManager{link: link}, nil
 		}
-		if err := change.closeJournal(t.Context(), &journal{Recovery: &layout{}}); err != nil {
+		if err := change.removeRecoveryAndJournal(t.Context(), &journal{RecoveryLayout: &serviceLayout{}}); err != nil {
 			t.Fatal(err)
 		}
 

@@ -26,16 +26,16 @@ type probeBaseline struct {
 
 // recordProbeBaseline records the baseline, if the new version will be watched.
 func (op *updater) recordProbeBaseline(ctx context.Context) error {
-	if op.progress.setup.StayUp == 0 {
+	if op.runner.deps.RequiredUptime == 0 {
 		return nil
 	}
 
-	current, err := op.inst.ReadCurrent(ctx)
+	current, err := op.inst.ReadCurrentVersion(ctx)
 	if err != nil {
 		return err
 	}
 
-	status, err := op.inst.Status(ctx)
+	status, err := op.inst.AgentStatus(ctx)
 	if err == nil && !status.Probed { // the agent has just started, as after a rollback
 		status = op.inst.rerunProbes(ctx, status)
 	}
@@ -44,22 +44,22 @@ func (op *updater) recordProbeBaseline(ctx context.Context) error {
 	return nil
 }
 
-// checkProbes returns an error if the update has broken a probe.
-func (op *updater) checkProbes(ctx context.Context) error {
+// checkNoProbeBroke returns an error if the update has broken a probe.
+func (op *updater) checkNoProbeBroke(ctx context.Context) error {
 	if op.probeBaseline == nil {
 		return nil
 	}
 	next := op.art.Contents()
 
-	status, err := op.inst.Status(ctx)
-	if err == nil && status.Probed && len(op.probeBaseline.brokenBy(next, status)) == 0 {
+	status, err := op.inst.AgentStatus(ctx)
+	if err == nil && status.Probed && len(op.probeBaseline.probesBrokenBy(next, status)) == 0 {
 		return nil
 	}
 
 	// The last run may be half a minute old, and a probe can miss its deadline on a busy machine.
 	status = op.inst.rerunProbes(ctx, status)
 
-	broken := op.probeBaseline.brokenBy(next, status)
+	broken := op.probeBaseline.probesBrokenBy(next, status)
 	blocker := wire.FindBlocker(status.Blockers, wire.CodeProbeFailed)
 	if len(broken) == 0 || blocker == nil {
 		return ctx.Err()
@@ -86,21 +86,21 @@ func (inst *Installation) rerunProbes(ctx context.Context, last wire.AgentStatus
 	return *fresh
 }
 
-// brokenBy returns the plugin names of the failing probes for which the change to "next" is to blame.
-func (b *probeBaseline) brokenBy(next artifact.Contents, after wire.AgentStatus) (broken []string) {
+// probesBrokenBy returns the plugin names of the failing probes for which the change to "next" is to blame.
+func (b *probeBaseline) probesBrokenBy(next artifact.Contents, after wire.AgentStatus) (broken []string) {
 	for _, probe := range after.FailedProbes {
 		plugin := "probe-" + probe
 		isAdded := next.HasPlugin(plugin) && !b.contents.HasPlugin(plugin)
 		isChanged := pluginBuildID(next, plugin) != pluginBuildID(b.contents, plugin)
-		if isAdded || (isChanged && !b.mayHaveFailed(probe)) {
+		if isAdded || (isChanged && !b.mayHaveFailedBefore(probe)) {
 			broken = append(broken, plugin)
 		}
 	}
 	return broken
 }
 
-// mayHaveFailed reports whether a probe was failing, or the agent could not tell. Older agents do not name the probes that fail.
-func (b *probeBaseline) mayHaveFailed(probe string) bool {
+// mayHaveFailedBefore reports whether a probe was failing, or the agent could not tell. Older agents do not name the probes that fail.
+func (b *probeBaseline) mayHaveFailedBefore(probe string) bool {
 	if len(b.status.FailedProbes) > 0 {
 		return slices.Contains(b.status.FailedProbes, probe)
 	}
@@ -114,5 +114,5 @@ func pluginBuildID(c artifact.Contents, plugin string) string {
 			return p.SHA256
 		}
 	}
-	return c.Version
+	return c.AgentVersion
 }

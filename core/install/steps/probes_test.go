@@ -18,7 +18,7 @@ func (p probing) RunProbes(context.Context) (*wire.AgentStatus, error) { return 
 
 func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 	with := func(version, hash string) artifact.Contents {
-		return artifact.Contents{Version: version, Plugins: []wire.MachinePlugin{{Name: "probe-till", SHA256: hash}}}
+		return artifact.Contents{AgentVersion: version, Plugins: []wire.MachinePlugin{{Name: "probe-till", SHA256: hash}}}
 	}
 	failing := func(probes ...string) wire.AgentStatus {
 		return wire.AgentStatus{Probed: true, FailedProbes: probes, Blockers: []wire.Blocker{{Code: wire.CodeProbeFailed}}}
@@ -33,7 +33,7 @@ func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 		before, after, rerun wire.AgentStatus
 		want                 bool
 	}{
-		{"a new probe crashes", artifact.Contents{Version: "2"}, failing(), till, till, true},
+		{"a new probe crashes", artifact.Contents{AgentVersion: "2"}, failing(), till, till, true},
 		{"a changed probe crashes", with("2", "old"), works, till, till, true},
 		{"it hangs in its first run", with("2", "old"), works, wire.AgentStatus{}, till, true},
 		{"another probe failed before", with("2", "old"), host, till, till, true},
@@ -49,10 +49,10 @@ func TestUpdateFailsOnlyForProbeThatItBroke(t *testing.T) { // R4
 		t.Run(c.name, func(t *testing.T) {
 			op := updater{
 				inst:          &Installation{Conn: toAgent{agent: probing{busy{status: c.after}, c.rerun}}},
-				art:           &artifact.Artifact{Manifest: &artifact.Manifest{Version: "2"}, Plugins: with("2", "new").Plugins},
+				art:           &artifact.Artifact{Manifest: &artifact.Manifest{Version: "2"}, VendorPlugins: with("2", "new").Plugins},
 				probeBaseline: &probeBaseline{contents: c.from, status: c.before},
 			}
-			if err := op.checkProbes(t.Context()); (err != nil) != c.want {
+			if err := op.checkNoProbeBroke(t.Context()); (err != nil) != c.want {
 				t.Errorf("got %v, want a failure: %t", err, c.want)
 			}
 		})

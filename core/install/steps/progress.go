@@ -24,19 +24,19 @@ type NamedStep struct {
 	Do   stepFunc
 }
 
-// Progress runs the steps of one operation. It reports each step, and collects them in the result document.
-type Progress struct {
-	setup  *Setup
+// StepRunner runs the steps of one operation. It reports each step, and collects them in the result document.
+type StepRunner struct {
+	deps   *Deps
 	Result *wire.Install
 }
 
-// NewProgress returns the progress of an operation that has not run a step yet.
-func (e *Setup) NewProgress(host string) *Progress {
-	return &Progress{setup: e, Result: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
+// NewStepRunner returns the progress of an operation that has not run a step yet.
+func (e *Deps) NewStepRunner(host string) *StepRunner {
+	return &StepRunner{deps: e, Result: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
 }
 
 // RunStep runs do() as one step, and records the result.
-func (p *Progress) RunStep(ctx context.Context, name string, do stepFunc) error {
+func (p *StepRunner) RunStep(ctx context.Context, name string, do stepFunc) error {
 	limit := StepTimeout
 	if name == "admit" {
 		limit = admitTimeout
@@ -46,7 +46,7 @@ func (p *Progress) RunStep(ctx context.Context, name string, do stepFunc) error 
 	defer cancel()
 
 	begin := time.Now()
-	p.setup.Noticef("%s", name)
+	p.deps.Progressf("%s", name)
 	skipped, detail, err := do(ctx)
 	s := wire.Step{Name: name, Status: wire.StepOK, MS: time.Since(begin).Milliseconds(), Detail: detail}
 	switch {
@@ -57,22 +57,22 @@ func (p *Progress) RunStep(ctx context.Context, name string, do stepFunc) error 
 		s.Status = wire.StepSkipped
 	}
 
-	p.add(s)
+	p.reportStep(s)
 	return err
 }
 
-func (p *Progress) add(s wire.Step) {
+func (p *StepRunner) reportStep(s wire.Step) {
 	p.Result.Steps = append(p.Result.Steps, s)
-	p.setup.OnStep(s)
+	p.deps.OnStep(s)
 }
 
-// RunRequired runs a step that is never skipped and has no detail.
-func (p *Progress) RunRequired(ctx context.Context, name string, do func(context.Context) error) error {
+// RunSimpleStep runs a step that is never skipped and has no detail.
+func (p *StepRunner) RunSimpleStep(ctx context.Context, name string, do func(context.Context) error) error {
 	return p.RunStep(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
 }
 
 // RunSteps runs a table of steps, and stops at the first one that fails.
-func (p *Progress) RunSteps(ctx context.Context, table []NamedStep) error {
+func (p *StepRunner) RunSteps(ctx context.Context, table []NamedStep) error {
 	for _, s := range table {
 		if err := p.RunStep(ctx, s.Name, s.Do); err != nil {
 			return err

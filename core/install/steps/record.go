@@ -17,20 +17,20 @@ import (
 // exist after the record, or even the whole data directory, is gone. In that case, the installer looks for the
 // service's files.
 
-// ReadRecord reads the service record. It returns nil if no service is registered.
-func (inst *Installation) ReadRecord(ctx context.Context) (*wire.ServiceRecord, error) {
-	rec, err := osservice.ReadRecord(ctx, inst.Remote, inst.Dirs.Data)
+// ReadServiceRecord reads the service record. It returns nil if no service is registered.
+func (inst *Installation) ReadServiceRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+	rec, err := osservice.ReadRecord(ctx, inst.RemoteShell, inst.Dirs.Data)
 	if errors.Is(err, osservice.ErrDamagedRecord) {
-		return inst.RecoverRecord(ctx)
+		return inst.InferRecordFromFiles(ctx)
 	}
 	return rec, err
 }
 
-// UseRecord sets the service record, which may be nil.
-func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
-	inst.Record = record
+// SetServiceRecord sets the service record, which may be nil.
+func (inst *Installation) SetServiceRecord(record *wire.ServiceRecord) {
+	inst.ServiceRecord = record
 	if record != nil {
-		inst.Remote.ServiceManager = record.Manager
+		inst.RemoteShell.ServiceManager = record.Manager
 	}
 }
 
@@ -44,15 +44,15 @@ for f in "$1"/service/fleet-agent*.sh; do
   [ ! -e "$f" ] || { printf 'plain %s' "${f##*/}"; exit; }
 done`
 
-// RecoverRecord reconstructs a partial record from the service files. It returns nil if there are no such
+// InferRecordFromFiles reconstructs a partial record from the service files. It returns nil if there are no such
 // files.
-func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+func (inst *Installation) InferRecordFromFiles(ctx context.Context) (*wire.ServiceRecord, error) {
 	units := path.Join(inst.Facts.Home, ".config/systemd/user")
 	if inst.Scope == agentpath.ScopeSystem {
 		units = "/etc/systemd/system"
 	}
 
-	out, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: findServiceScript, MaxStdout: 4 << 10})
+	out, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: findServiceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil {
 		return nil, err
@@ -66,12 +66,12 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 
 // recordFromPlugins returns a partial record for the first plugin whose files exist and refer to this installation, or nil.
 func (inst *Installation) recordFromPlugins(ctx context.Context) *wire.ServiceRecord {
-	if inst.setup.Managers == nil {
+	if inst.deps.ListManagers == nil {
 		return nil
 	}
 
-	for _, name := range inst.setup.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).UsableNames {
-		m, err := inst.setup.LaunchManager(ctx, name)
+	for _, name := range inst.deps.ListManagers(inst.Facts.GOOS, inst.Facts.GOARCH).UsableNames {
+		m, err := inst.deps.LaunchManager(ctx, name)
 		if err != nil {
 			continue
 		}
@@ -80,7 +80,7 @@ func (inst *Installation) recordFromPlugins(ctx context.Context) *wire.ServiceRe
 		found, _ := m.Detect(ctx, s.Host) // the files can exist even if the service manager is not running
 		s.Spec.Details = found.Details
 		unit, _ := s.RegisteredUnit(ctx) // a plugin fails for a scope that it does not support
-		inst.setup.CloseManager(m)
+		inst.deps.CloseManager(m)
 		if unit != "" {
 			return &wire.ServiceRecord{Scope: inst.Scope, Manager: name, Unit: unit}
 		}
@@ -95,16 +95,16 @@ func (inst *Installation) ResolveRuntimeDir() {
 	manager := inst.ManagerName()
 	switch {
 	case inst.Scope != agentpath.ScopeUser:
-	case inst.Record != nil && inst.Record.DataDir == inst.Dirs.Data && usableRuntime(inst.Record.RuntimeDir, inst.Facts):
-		inst.Dirs.Runtime = inst.Record.RuntimeDir
+	case inst.ServiceRecord != nil && inst.ServiceRecord.DataDir == inst.Dirs.Data && isRuntimeDirUsable(inst.ServiceRecord.RuntimeDir, inst.Facts):
+		inst.Dirs.Runtime = inst.ServiceRecord.RuntimeDir
 	case manager != "" && manager != osservice.Systemd:
 		inst.Dirs = inst.Dirs.WithoutUserManager(inst.Facts.UID)
 	}
 }
 
-// usableRuntime reports whether the account can still use a recorded runtime directory. The account's user ID
+// isRuntimeDirUsable reports whether the account can still use a recorded runtime directory. The account's user ID
 // may have changed since the install.
-func usableRuntime(dir string, f *hostshell.Facts) bool {
+func isRuntimeDirUsable(dir string, f *hostshell.Facts) bool {
 	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
 		return f.HasRunUserDir && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
 	}

@@ -17,7 +17,7 @@ func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {
 		{"/data", "/tmp/fleet-agent-77-1", computed},
 	} {
 		inst := &Installation{Scope: agentpath.ScopeUser, Facts: &hostshell.Facts{UID: 7, HasRunUserDir: true}, Dirs: agentpath.Dirs{Data: "/data", Runtime: computed},
-			Record: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
+			ServiceRecord: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
 		inst.ResolveRuntimeDir()
 		if inst.Dirs.Runtime != x.want {
 			t.Errorf("%+v: got %s", x, inst.Dirs.Runtime)

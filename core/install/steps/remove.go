@@ -16,23 +16,23 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// LockAndReadToRemove is like readStdinKeepLock, but it also accepts a full disk, and finds a service without a record.
-func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
+// LockForRemoval is like LockAndLoad, but it also accepts a full disk, and finds a service without a record.
+func (inst *Installation) LockForRemoval(ctx context.Context) error {
 	// On a full disk, continue without the lock: nobody can take it, and an uninstall frees space.
 	err := inst.waitForLock(ctx)
 	if err != nil && !HasCode(err, wire.CodeDiskFull) {
 		return err
 	}
 
-	if err := inst.Read(ctx); err != nil {
+	if err := inst.LoadRecordAndState(ctx); err != nil {
 		return err
 	}
-	if inst.Record != nil {
+	if inst.ServiceRecord != nil {
 		return nil
 	}
 
-	record, err := inst.RecoverRecord(ctx)
-	inst.UseRecord(record)
+	record, err := inst.InferRecordFromFiles(ctx)
+	inst.SetServiceRecord(record)
 	return err
 }
 
@@ -76,7 +76,7 @@ echo "$w $s"`
 // RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
 // The session with the ID ownSession does not count.
 func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
-	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)}, Body: countWorkScript})
+	b, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.FallbackWriteDir(inst.Facts.GOOS)}, Body: countWorkScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -109,20 +109,20 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 		WithHint("%s; to uninstall anyway, use --accept-lost-work", strings.Join(hints, "; "))
 }
 
-// Unregister stops the agent and removes its service.
-func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) {
-	if inst.Record == nil {
+// UnregisterService stops the agent and removes its service.
+func (inst *Installation) UnregisterService(ctx context.Context) (bool, string, error) {
+	if inst.ServiceRecord == nil {
 		return true, "no service is registered", nil
 	}
 	if err := inst.undoInterruptedChange(ctx); err != nil {
-		inst.setup.warn("%v", err)
+		inst.deps.warn("%v", err)
 	}
-	if err := inst.startManager(ctx); err != nil {
+	if err := inst.ensureManagerPlugin(ctx); err != nil {
 		return false, "", err
 	}
 
 	s := inst.AgentService()
-	if err := s.ResolveName(ctx, inst.Remote, inst.Record); err != nil {
+	if err := s.ChooseUniqueName(ctx, inst.RemoteShell, inst.ServiceRecord); err != nil {
 		return false, "", err
 	}
 
@@ -134,7 +134,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
-	if err := inst.removeLimits(ctx); err != nil {
+	if err := inst.removeLimitsDropIn(ctx); err != nil {
 		return false, "", err
 	}
 	if err := inst.removeSavedLayouts(ctx); err != nil {
@@ -142,7 +142,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	}
 
 	for _, f := range rendered.Files {
-		if err := inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
+		if err := inst.RemoteShell.Remove(ctx, f.Owner == "root", f.Path); err != nil {
 			return false, "", err
 		}
 	}
@@ -151,29 +151,29 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 		return false, "", err
 	}
 
-	return false, rendered.Unit, osservice.Flush(ctx, inst.Remote)
+	return false, rendered.Unit, osservice.SyncFileSystems(ctx, inst.RemoteShell)
 }
 
-// UnregisterOverSSH is like Unregister. If the workstation does not have the plugin, it lets the machine uninstall itself with
+// UnregisterWithFallback is like UnregisterService. If the workstation does not have the plugin, it lets the machine uninstall itself with
 // its own copy, unless root would have to act on what the account can write.
-func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork bool) (bool, string, error) {
-	skipped, detail, err := inst.Unregister(ctx)
+func (inst *Installation) UnregisterWithFallback(ctx context.Context, acceptLostWork bool) (bool, string, error) {
+	skipped, detail, err := inst.UnregisterService(ctx)
 	if !HasCode(err, plugin.CodeMissing) {
 		return skipped, detail, err
 	}
-	if inst.lacksRoot() || inst.DiskState.CurrentVersion == "" {
-		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.Record.Manager)
+	if inst.systemScopeLacksRoot() || inst.DiskState.CurrentVersion == "" {
+		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.ServiceRecord.Manager)
 	}
 
 	// agentd takes the lock itself.
 	const body = `rm -f "$1/` + lock.File + `" && exec "$1/current/agentd" uninstall --data "$1" "$2"`
 	args := []string{inst.Dirs.Data, fmt.Sprintf("--accept-lost-work=%t", acceptLostWork)}
-	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Body: body, Args: args, Timeout: StepTimeout})
+	res, err := inst.RemoteShell.RunScript(ctx, hostshell.Script{Body: body, Args: args, Timeout: StepTimeout})
 	if err == nil && res.ExitCode != 0 {
 		err = AgentdError(res)
 	}
 
-	return false, inst.Record.Unit + ", with the machine's plugin", err
+	return false, inst.ServiceRecord.Unit + ", with the machine's plugin", err
 }
 
 // RemoveFiles removes the files of the installation. Sessions that still run keep their
@@ -198,16 +198,16 @@ p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}
 
-	if _, err := inst.Remote.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
+	if _, err := inst.RemoteShell.RunForOutput(ctx, inst.Scope == agentpath.ScopeSystem, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
 	}
 
 	return false, inst.Dirs.Data, nil
 }
 
-// removeOwnFiles is like removeFiles, but keeps a directory that a person chose with --data or
+// removeUnlessCustomDir is like RemoveFiles, but keeps a directory that a person chose with --data or
 // --runtime. Such a directory can contain other files.
-func (inst *Installation) removeOwnFiles(ctx context.Context) (bool, string, error) {
+func (inst *Installation) removeUnlessCustomDir(ctx context.Context) (bool, string, error) {
 	if path.Base(path.Dir(inst.Dirs.Data)) != "fleet-agent" {
 		return true, inst.Dirs.Data + " was not removed, because it is a custom directory that may contain other files; remove it yourself", nil
 	}

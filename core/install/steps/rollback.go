@@ -15,34 +15,34 @@ import (
 
 // IsOnTrial reports whether agentd still runs a new version on trial, as it can after an interrupted update.
 func (inst *Installation) IsOnTrial(ctx context.Context) bool {
-	st, err := inst.Status(ctx)
+	st, err := inst.AgentStatus(ctx)
 	return err == nil && st.Artifact != "" && st.Artifact != inst.DiskState.CurrentVersion && st.Artifact != inst.DiskState.previousVersion
 }
 
 // AbortTrial returns from a version on trial. The target is the version marked "current", not "previous".
 func AbortTrial(ctx context.Context, change VersionChange) error {
 	inst := change.Inst
-	change.Progress.Result.Artifact = &wire.InstallArtifact{SHA256: inst.DiskState.CurrentVersion}
-	if err := change.restart(ctx, inst.restartService); err != nil {
+	change.Runner.Result.Artifact = &wire.InstallArtifact{SHA256: inst.DiskState.CurrentVersion}
+	if err := change.restartAndAwaitCheckIn(ctx, inst.restartService); err != nil {
 		return err
 	}
 	return inst.CommitTrial(ctx, inst.DiskState.CurrentVersion)
 }
 
-// ReturnToPrevious verifies the version marked "previous" and switches to it. It returns the version's content hash.
-func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err error) {
+// RollBackToPrevious verifies the version marked "previous" and switches to it. It returns the version's content hash.
+func RollBackToPrevious(ctx context.Context, change VersionChange) (id string, err error) {
 	inst := change.Inst
-	if err := inst.checkMayChange(ctx, change.AgentDown); err != nil {
+	if err := inst.checkMaySwitchVersion(ctx, change.AgentDown); err != nil {
 		return "", err
 	}
 
 	var previous wire.InstallArtifact
-	err = change.Progress.RunStep(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
-		if previous, err = inst.verifyPrevious(ctx); err != nil {
+	err = change.Runner.RunStep(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
+		if previous, err = inst.verifyPreviousVersion(ctx); err != nil {
 			return false, "", err
 		}
 		if change.AgentDown { // a trial run needs a running agentd, so switch versions directly
-			err = inst.SetCurrent(ctx, previous.SHA256)
+			err = inst.SetCurrentVersion(ctx, previous.SHA256)
 		}
 		return false, cmp.Or(previous.Version, previous.SHA256), err
 	})
@@ -51,19 +51,19 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	}
 
 	// A rollback is often an emergency, so a version that cannot be read only goes without the warning.
-	left, leftErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, inst.DiskState.CurrentVersion))
-	restored, restoredErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, previous.SHA256))
+	left, leftErr := inst.ReadStoredVersion(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, inst.DiskState.CurrentVersion))
+	restored, restoredErr := inst.ReadStoredVersion(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, previous.SHA256))
 
-	change.Progress.Result.Artifact = &previous
-	change.From = inst.DiskState.CurrentVersion
-	change.To = previous.SHA256
+	change.Runner.Result.Artifact = &previous
+	change.FallbackVersion = inst.DiskState.CurrentVersion
+	change.TargetVersion = previous.SHA256
 
 	// Exclude the current version from automatic updates before switching, because the machine completes the
 	// rollback even if this process dies.
-	inst.SetSkippedVersion(ctx, change.From)
-	err = change.restart(ctx, func(ctx context.Context) error { return inst.startTrialBesideSessions(ctx, change.To) })
+	inst.SetSkippedVersion(ctx, change.FallbackVersion)
+	err = change.restartAndAwaitCheckIn(ctx, func(ctx context.Context) error { return inst.startTrialBesideSessions(ctx, change.TargetVersion) })
 	if err := change.commitOrUndo(ctx, err); err != nil {
-		return change.To, err
+		return change.TargetVersion, err
 	}
 
 	if leftErr == nil && restoredErr == nil {
@@ -71,11 +71,11 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	}
 
 	// The user wants to leave the current version, so a failure here does not return to it.
-	if _, err := change.applyService(ctx, change.To, change.From); err != nil {
-		inst.setup.warn("%v", err)
+	if _, err := change.applyServiceFiles(ctx, change.TargetVersion, change.FallbackVersion); err != nil {
+		inst.deps.warn("%v", err)
 	}
 
-	return change.To, nil
+	return change.TargetVersion, nil
 }
 
 // warnOfPluginChanges names the plugins that a rollback has changed, and the way back.
@@ -101,10 +101,10 @@ func (inst *Installation) warnOfPluginChanges(left, restored artifact.Contents) 
 	}
 
 	undo := "agentd rollback"
-	if wire.IsMachineID(inst.Machine) {
-		undo = "fleet rollback " + inst.Machine
+	if wire.IsMachineID(inst.MachineID) {
+		undo = "fleet rollback " + inst.MachineID
 	}
-	inst.setup.warn("the rollback changed plugins: %s; to undo it, run: %s", strings.Join(changes, "; "), undo)
+	inst.deps.warn("the rollback changed plugins: %s; to undo it, run: %s", strings.Join(changes, "; "), undo)
 }
 
 // previousVersionScript prints the content hash of the previous version in the data directory $1.
@@ -127,15 +127,15 @@ check_sums < .sums.$$; r=$?; rm -f .sums.$$
 [ $r = 0 ] || { echo "the former version was altered" >&2; exit 1; }
 cat manifest.json`
 
-// verifyPrevious returns the previous version if it exists and is unaltered.
-func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtifact, error) {
-	b, err := inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousVersionScript})
+// verifyPreviousVersion returns the previous version if it exists and is unaltered.
+func (inst *Installation) verifyPreviousVersion(ctx context.Context) (wire.InstallArtifact, error) {
+	b, err := inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousVersionScript})
 	if err != nil {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
 	}
 
 	id := string(b)
-	res, err := inst.Remote.RunScript(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: verifyVersionScript})
+	res, err := inst.RemoteShell.RunScript(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: verifyVersionScript})
 	if err != nil {
 		return wire.InstallArtifact{}, err
 	}

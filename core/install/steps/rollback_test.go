@@ -24,8 +24,8 @@ func TestRollbackNamesChangedPlugins(t *testing.T) { // R4
 		{with("service-acme", "1"), artifact.Contents{}, "removed service-acme 1, which manages the agent's service; to undo it, run: fleet rollback " + machine},
 	} {
 		said := ""
-		env := &Setup{Warnf: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }}
-		inst := &Installation{setup: env, Machine: machine, Record: &wire.ServiceRecord{Manager: "acme"}}
+		env := &Deps{Warnf: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }}
+		inst := &Installation{deps: env, MachineID: machine, ServiceRecord: &wire.ServiceRecord{Manager: "acme"}}
 		inst.warnOfPluginChanges(c.left, c.restored)
 		if !strings.Contains(said, c.want) || (said == "") != (c.want == "") {
 			t.Errorf("got %q, want %q", said, c.want)

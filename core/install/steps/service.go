@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Service files are part of a version. Install, update and rollback bring them in line with ApplyService.
+// Service files are part of a version. Install, update and rollback bring them in line with ApplyServiceFiles.
 //
 // The invariant: a service that worked is replaced only by one under which the agent has restarted and checked in (R4).
 //
@@ -52,22 +52,22 @@ const serviceTimeout = 2*changeTimeout + 2*time.Minute
 
 // ServiceRequest says which service files to apply.
 type ServiceRequest struct {
-	Version    string // the content hash of the version that has the plugin
-	Manager    string // the service manager to switch to, or ""
-	Unattended bool   // no user can log in and repair the machine
-	Overwrite  bool   // replace edited files
+	VersionID       string // the content hash of the version that has the plugin
+	SwitchToManager string // the service manager to switch to, or ""
+	Unattended      bool   // no user can log in and repair the machine
+	OverwriteEdits  bool   // replace edited files
 }
 
 // ServiceOutcome is the result of the step. fleet-plugins prints it for the installers of other versions, so it may only
 // gain fields.
 type ServiceOutcome struct {
-	Applied  bool          `json:"applied,omitempty"`  // the agent restarted under new files
-	Outdated *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
-	Backups  []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
+	Applied         bool          `json:"applied,omitempty"`  // the agent restarted under new files
+	OutdatedWarning *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
+	EditBackups     []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
 	// NeedsWorkstation means that the machine may not or cannot run the plugin for this change.
 	NeedsWorkstation bool                    `json:"needs_workstation,omitempty"`
-	Wanted           []servicestate.FileHash `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
-	Ours             []servicestate.FileHash `json:"ours,omitempty"`   // what the machine's plugins render
+	WantedFiles      []servicestate.FileHash `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
+	HashesKnownOurs  []servicestate.FileHash `json:"ours,omitempty"`   // what the machine's plugins render
 	Error            string                  `json:"error,omitempty"`
 }
 
@@ -90,7 +90,7 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 	var outcome ServiceOutcome
 	script := hostshell.Script{Body: serviceStepScript, Timeout: serviceTimeout,
 		Args: append([]string{inst.Dirs.Data, inst.Dirs.Runtime, programs}, args...)}
-	out, err := inst.Remote.RunForOutput(ctx, false, script)
+	out, err := inst.RemoteShell.RunForOutput(ctx, false, script)
 	if err == nil {
 		err = json.Unmarshal(out, &outcome)
 	}
@@ -105,48 +105,48 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 	return outcome, nil
 }
 
-// ApplyService replaces the service files with those of a version, if they differ, and warns if it has to keep the old
+// ApplyServiceFiles replaces the service files with those of a version, if they differ, and warns if it has to keep the old
 // ones. If that version is too old to run the step, the version `fallback` runs it. The caller holds the lock.
-func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, fallback string) (ServiceOutcome, error) {
-	lostRecord := inst.Record == nil || inst.Record.DataDir == ""
+func (inst *Installation) ApplyServiceFiles(ctx context.Context, req ServiceRequest, fallback string) (ServiceOutcome, error) {
+	lostRecord := inst.ServiceRecord == nil || inst.ServiceRecord.DataDir == ""
 	if lostRecord || inst.DiskState.HasStopLatch { // a stopped agent applies its files when it is started
 		return ServiceOutcome{}, nil
 	}
 
 	local, isLocal := inst.Conn.(localConnection)
-	args := []string{fmt.Sprintf("--unattended=%t", local.sessionID != ""), "--manager", req.Manager}
+	args := []string{fmt.Sprintf("--unattended=%t", local.ownSessionID != ""), "--manager", req.SwitchToManager}
 	var before servicestate.State
-	if req.Overwrite { // older versions reject the flag
+	if req.OverwriteEdits { // older versions reject the flag
 		args = append(args, "--overwrite")
-		before, _ = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
+		before, _ = osservice.ReadState(ctx, inst.RemoteShell, inst.Dirs.Data)
 	}
 
-	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, append(args, "apply", req.Version)...)
-	if len(outcome.Backups) > 0 {
+	outcome, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, append(args, "apply", req.VersionID)...)
+	if len(outcome.EditBackups) > 0 {
 		inst.undoOverwrite = func(ctx context.Context) error {
-			_, err := inst.runServiceStep(ctx, req.Version+" "+fallback, "undo-overwrite")
+			_, err := inst.runServiceStep(ctx, req.VersionID+" "+fallback, "undo-overwrite")
 			return err
 		}
 	}
 	if err == nil && outcome.NeedsWorkstation && !isLocal {
-		outcome, err = inst.applyFromWorkstation(ctx, req, outcome, before.Outdated)
+		outcome, err = inst.applyFromWorkstation(ctx, req, outcome, before.OutdatedWarning)
 	}
 
-	if b := outcome.Outdated; b != nil {
-		inst.setup.warn("%s; %s", b.Detail, fault.FillMachineName(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
+	if b := outcome.OutdatedWarning; b != nil {
+		inst.deps.warn("%s; %s", b.Detail, fault.FillMachineName(b.Remedy, cmp.Or(inst.MachineID, "MACHINE")))
 	}
 	if err != nil || !outcome.Applied {
 		return outcome, err
 	}
 
-	return outcome, inst.rereadService(ctx)
+	return outcome, inst.reloadServiceRecord(ctx)
 }
 
-// rereadService picks up the record that the step has written.
-func (inst *Installation) rereadService(ctx context.Context) error {
-	inst.StopManager()
-	record, err := inst.ReadRecord(ctx)
-	inst.UseRecord(record)
+// reloadServiceRecord picks up the record that the step has written.
+func (inst *Installation) reloadServiceRecord(ctx context.Context) error {
+	inst.CloseManagerPlugin()
+	record, err := inst.ReadServiceRecord(ctx)
+	inst.SetServiceRecord(record)
 	return err
 }
 
@@ -155,23 +155,23 @@ func (inst *Installation) rereadService(ctx context.Context) error {
 func (inst *Installation) applyFromWorkstation(
 	ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker,
 ) (ServiceOutcome, error) {
-	if inst.lacksRoot() && !inst.Facts.HasPasswordlessSudo {
+	if inst.systemScopeLacksRoot() && !inst.Facts.HasPasswordlessSudo {
 		return onMachine, nil
 	}
 
-	launch := func(ctx context.Context, _, name string) (osservice.Manager, error) {
-		return inst.setup.LaunchManager(ctx, name)
+	launch := func(ctx context.Context, _, name string) (osservice.ManagerPlugin, error) {
+		return inst.deps.LaunchManager(ctx, name)
 	}
-	change := &serviceChange{inst: inst, req: req, launch: launch, candidateVersions: []string{req.Version}, onWorkstation: true, knownHashes: onMachine.Ours}
-	if err := change.render(ctx); err != nil {
+	change := &serviceChange{inst: inst, req: req, launchPlugin: launch, possibleWriterVersions: []string{req.VersionID}, onWorkstation: true, uneditedHashes: onMachine.HashesKnownOurs}
+	if err := change.renderNextLayout(ctx); err != nil {
 		if pluginUnavailable(err) {
 			return onMachine, nil
 		}
 		return ServiceOutcome{}, err
 	}
 
-	if req.Overwrite { // the machine has just recorded that it needs root, which must not outlast a restore of the edits
-		change.state.Outdated = warning
+	if req.OverwriteEdits { // the machine has just recorded that it needs root, which must not outlast a restore of the edits
+		change.priorState.OutdatedWarning = warning
 	}
 
 	var err error
@@ -179,54 +179,54 @@ func (inst *Installation) applyFromWorkstation(
 		return ServiceOutcome{}, err
 	}
 
-	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, change.renderedHashes)
-	if otherPlugin && !change.useSavedLayout(onMachine.Wanted) {
+	otherPlugin := onMachine.WantedFiles != nil && !slices.Equal(onMachine.WantedFiles, change.renderedHashes)
+	if otherPlugin && !change.useSavedLayout(onMachine.WantedFiles) {
 		return onMachine, nil
 	}
 
 	outcome, err := change.run(ctx)
 	if err != nil {
-		inst.logFailure(ctx, err)
+		inst.logFailureOnMachine(ctx, err)
 	}
-	if len(outcome.Backups) > 0 { // from memory, because the account can write the backups
+	if len(outcome.EditBackups) > 0 { // from memory, because the account can write the backups
 		inst.undoOverwrite = change.restoreOldLayout
 	}
 
 	return outcome, err
 }
 
-// logFailure adds the error of a step on the workstation to the agent's log, as the step on the machine does itself.
-func (inst *Installation) logFailure(ctx context.Context, failure error) {
+// logFailureOnMachine adds the error of a step on the workstation to the agent's log, as the step on the machine does itself.
+func (inst *Installation) logFailureOnMachine(ctx context.Context, failure error) {
 	var entry bytes.Buffer
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: printable.NewWriter(&entry)})
 	log.Error("cannot update the service files", "error", failure)
 	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, InlineStdin: entry.Bytes()}
-	if _, err := inst.Remote.RunForOutput(ctx, false, script); err != nil {
-		inst.setup.Verbosef("cannot write the agent's log: %v", err)
+	if _, err := inst.RemoteShell.RunForOutput(ctx, false, script); err != nil {
+		inst.deps.Verbosef("cannot write the agent's log: %v", err)
 	}
 }
 
-// applyService runs ApplyService as a step. It lists the step only if there was something to do.
-func (c VersionChange) applyService(ctx context.Context, version, fallback string) (applied bool, err error) {
+// applyServiceFiles runs ApplyServiceFiles as a step. It lists the step only if there was something to do.
+func (c VersionChange) applyServiceFiles(ctx context.Context, version, fallback string) (applied bool, err error) {
 	begin := time.Now()
-	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version, Overwrite: c.Inst.setup.OverwriteServiceFiles}, fallback)
+	outcome, err := c.Inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: version, OverwriteEdits: c.Inst.deps.OverwriteServiceFiles}, fallback)
 	step := wire.Step{Name: StepService, Status: wire.StepOK, MS: time.Since(begin).Milliseconds()}
 	switch {
 	case err != nil:
 		step.Status = wire.StepFailed
 		step.Detail = err.Error()
-	case outcome.Outdated != nil:
+	case outcome.OutdatedWarning != nil:
 		step.Status = wire.StepWarn
 		step.Detail = "kept the old service files"
-	case len(outcome.Backups) > 0:
-		step.Detail = "restarted with new service files; the edits are saved in " + strings.Join(outcome.Backups, " and ")
+	case len(outcome.EditBackups) > 0:
+		step.Detail = "restarted with new service files; the edits are saved in " + strings.Join(outcome.EditBackups, " and ")
 	case outcome.Applied:
 		step.Detail = "restarted with new service files"
 	default:
 		return false, nil
 	}
 
-	c.Progress.add(step)
+	c.Runner.reportStep(step)
 	return outcome.Applied, err
 }
 
@@ -236,39 +236,41 @@ func (c VersionChange) restoreEdits(ctx context.Context) {
 	if c.Inst.undoOverwrite == nil || c.AgentDown {
 		return
 	}
-	err := c.Progress.RunStep(ctx, StepService, func(ctx context.Context) (bool, string, error) {
-		return false, "restored the edited service files", errors.Join(c.Inst.undoOverwrite(ctx), c.Inst.rereadService(ctx))
+	err := c.Runner.RunStep(ctx, StepService, func(ctx context.Context) (bool, string, error) {
+		return false, "restored the edited service files", errors.Join(c.Inst.undoOverwrite(ctx), c.Inst.reloadServiceRecord(ctx))
 	})
 	if err != nil {
-		c.Inst.setup.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
+		c.Inst.deps.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
 	}
 }
 
-// SuggestOverwrite adds a hint to a failed update if the agent did not start, and one of its service files is edited.
-func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, failure error) error {
+// WithOverwriteHint adds a hint to a failed update if the agent did not start, and one of its service files is edited.
+func (inst *Installation) WithOverwriteHint(ctx context.Context, p *StepRunner, failure error) error {
 	isFailedStart := func(s wire.Step) bool {
 		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
 	}
-	if inst.setup.OverwriteServiceFiles || !slices.ContainsFunc(p.Result.Steps, isFailedStart) {
+	if inst.deps.OverwriteServiceFiles || !slices.ContainsFunc(p.Result.Steps, isFailedStart) {
 		return failure
 	}
 
-	if _, err := inst.Status(ctx); err == nil {
+	if _, err := inst.AgentStatus(ctx); err == nil {
 		return failure
 	}
 
-	state, _ := osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
-	hint := state.OverwriteHint(func(path string) ([]byte, error) { return osservice.ReadFile(ctx, inst.Remote, sdk.File{Path: path}) })
+	state, _ := osservice.ReadState(ctx, inst.RemoteShell, inst.Dirs.Data)
+	hint := state.OverwriteHint(func(path string) ([]byte, error) {
+		return osservice.ReadServiceFile(ctx, inst.RemoteShell, sdk.File{Path: path})
+	})
 	if hint == "" {
 		return failure
 	}
 
-	return AddHint(failure, fault.FillMachineName(printable.Line(hint), inst.Machine))
+	return AddHint(failure, fault.FillMachineName(printable.Line(hint), inst.MachineID))
 }
 
 // undoInterruptedChange removes the recovery service that an interrupted step may have left.
 func (inst *Installation) undoInterruptedChange(ctx context.Context) error {
-	if !inst.hasJournal(ctx) {
+	if !inst.hasUnfinishedChange(ctx) {
 		return nil
 	}
 	_, err := inst.runServiceStep(ctx, inst.DiskState.CurrentVersion+" "+inst.DiskState.previousVersion, "recover")

@@ -23,7 +23,7 @@ const changeTimeout = 3 * time.Minute
 
 // run applies the layout that render has computed.
 func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
-	applied := servicestate.State{Version: c.req.Version, Written: c.renderedHashes, Details: c.next.Spec.Details}
+	applied := servicestate.State{AppliedVersionID: c.req.VersionID, WrittenFiles: c.renderedHashes, DetectionDetails: c.nextLayout.Spec.Details}
 	if err := c.compareFiles(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
@@ -31,21 +31,21 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	c.recordBootSupport(ctx)
 	if !c.filesDiffer {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
-			c.inst.setup.Verbosef("%v", err)
+			c.inst.deps.Verbosef("%v", err)
 		}
 		return ServiceOutcome{}, nil
 	}
 
-	st, _ := c.inst.Status(ctx)
+	st, _ := c.inst.AgentStatus(ctx)
 	why := c.refusalReason(st.Sessions)
-	if c.onWorkstation || !c.inst.lacksRoot() {
+	if c.onWorkstation || !c.inst.systemScopeLacksRoot() {
 		why = cmp.Or(c.unwritableWarning(ctx), why)
 	}
 
 	if why != nil {
 		why = c.warningUnlessMinor(why)
-		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.knownHashes}
-		return outcome, c.keepOldFiles(ctx, why)
+		outcome := ServiceOutcome{OutdatedWarning: why, NeedsWorkstation: c.inst.systemScopeLacksRoot(), WantedFiles: applied.WrittenFiles, HashesKnownOurs: c.uneditedHashes}
+		return outcome, c.recordOldFilesKept(ctx, why)
 	}
 
 	backups, err := c.backUpEdits(ctx)
@@ -62,22 +62,22 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 
 	c.preserveDisabled(ctx)
 	if !c.onWorkstation {
-		if j, err = c.startRecovery(ctx); err != nil {
+		if j, err = c.startRecoveryService(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
 		if j.recoveryErr != nil && c.req.Unattended {
 			why := c.warningUnlessMinor(outdatedWarning("nothing could restore them after a power cut: "+j.recoveryErr.Error(), updateOverSSH))
-			return ServiceOutcome{Outdated: why}, errors.Join(c.keepOldFiles(ctx, why), c.closeJournal(ctx, j))
+			return ServiceOutcome{OutdatedWarning: why}, errors.Join(c.recordOldFilesKept(ctx, why), c.removeRecoveryAndJournal(ctx, j))
 		}
 	}
 
 	failure := c.tryNewLayout(ctx, applied)
 	if failure == nil {
-		return ServiceOutcome{Applied: true, Backups: backups}, c.closeJournal(ctx, j)
+		return ServiceOutcome{Applied: true, EditBackups: backups}, c.removeRecoveryAndJournal(ctx, j)
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	if printed := c.startScriptError(ctx); printed != "" {
+	if printed := c.captureStartScriptOutput(ctx); printed != "" {
 		failure = fmt.Errorf("%w\nthe start script prints: %s", failure, printed)
 	}
 
@@ -86,25 +86,25 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	}
 
 	failure = fmt.Errorf("restored the old service files, because the new ones do not work: %w", failure)
-	return ServiceOutcome{}, errors.Join(failure, c.closeJournal(ctx, j))
+	return ServiceOutcome{}, errors.Join(failure, c.removeRecoveryAndJournal(ctx, j))
 }
 
 // trialScript runs the start script $1 for two seconds, and prints the end of its output.
 const trialScript = `{ "$1" </dev/null 2>&1 & sleep 2; kill $! 2>/dev/null; } | tail -c 1000`
 
-// startScriptError returns what a new start script prints before it redirects its output. Supervisors such as runit and
+// captureStartScriptOutput returns what a new start script prints before it redirects its output. Supervisors such as runit and
 // s6 keep no log of that. They are already running the script in a loop, so one more run does no harm.
-func (c *serviceChange) startScriptError(ctx context.Context) string {
-	if _, err := c.inst.Status(ctx); err == nil {
+func (c *serviceChange) captureStartScriptOutput(ctx context.Context) string {
+	if _, err := c.inst.AgentStatus(ctx); err == nil {
 		return ""
 	}
 
-	for _, f := range c.next.Files {
+	for _, f := range c.nextLayout.Files {
 		isScript := f.Mode&0o100 != 0 && bytes.HasPrefix(f.Content, []byte("#!/bin/sh\n"))
-		startsAgent := len(c.next.Files) == 1 || bytes.Contains(f.Content, []byte(c.next.Spec.Argv[0]))
-		takesVerbs := slices.Contains(c.next.Record.Start, f.Path)
+		startsAgent := len(c.nextLayout.Files) == 1 || bytes.Contains(f.Content, []byte(c.nextLayout.Spec.Argv[0]))
+		takesVerbs := slices.Contains(c.nextLayout.Record.Start, f.Path)
 		if isScript && startsAgent && !takesVerbs {
-			out, _ := c.inst.Remote.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
+			out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
 			return string(bytes.TrimSpace(out))
 		}
 	}
@@ -114,32 +114,32 @@ func (c *serviceChange) startScriptError(ctx context.Context) string {
 
 // warningUnlessMinor returns the warning, or nil if the machine loses nothing essential by keeping its old files.
 func (c *serviceChange) warningUnlessMinor(why *wire.Blocker) *wire.Blocker {
-	if c.isMinor {
+	if c.isMinorDifference {
 		return nil
 	}
 	return why
 }
 
-// keepOldFiles records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
-func (c *serviceChange) keepOldFiles(ctx context.Context, why *wire.Blocker) error {
-	if c.onWorkstation || !c.inst.lacksRoot() {
+// recordOldFilesKept records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
+func (c *serviceChange) recordOldFilesKept(ctx context.Context, why *wire.Blocker) error {
+	if c.onWorkstation || !c.inst.systemScopeLacksRoot() {
 		if err := c.writeFiles(ctx, c.missingFiles); err != nil {
-			c.inst.setup.warn("%v", err)
+			c.inst.deps.warn("%v", err)
 		}
 	}
 
-	state := c.state
-	state.Version = c.req.Version
-	state.Outdated = why
-	if len(state.Written) == 0 { // the plugin of a released install will be pruned
-		state.Written = osservice.Hashes(c.oldRendered)
+	state := c.priorState
+	state.AppliedVersionID = c.req.VersionID
+	state.OutdatedWarning = why
+	if len(state.WrittenFiles) == 0 { // the plugin of a released install will be pruned
+		state.WrittenFiles = osservice.FileHashes(c.oldRenderedFiles)
 	}
 
 	return c.inst.writeServiceState(ctx, state)
 }
 
 func (inst *Installation) writeServiceState(ctx context.Context, state servicestate.State) error {
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, servicestate.File), state.Encode(), 0o600, false)
+	_, err := inst.RemoteShell.WriteFile(ctx, path.Join(inst.Dirs.Data, servicestate.File), state.Encode(), 0o600, false)
 	return err
 }
 
@@ -149,33 +149,33 @@ func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.S
 	defer cancel()
 
 	// After an interruption, neither the old nor the new files may look edited.
-	both := c.state
-	both.Written = slices.Concat(osservice.Hashes(c.old.Files), c.state.Written, applied.Written)
-	both.Unproven = true
-	both.Outdated = nil
+	both := c.priorState
+	both.WrittenFiles = slices.Concat(osservice.FileHashes(c.oldLayout.Files), c.priorState.WrittenFiles, applied.WrittenFiles)
+	both.FilesUnproven = true
+	both.OutdatedWarning = nil
 	if err := c.inst.writeServiceState(ctx, both); err != nil {
 		return err
 	}
 
-	before, _ := c.inst.Status(ctx)
-	startedAtBoot := c.startsAtBoot(ctx, c.old)
-	if err := c.unregisterIfReplaced(ctx, c.old, c.next); err != nil {
+	before, _ := c.inst.AgentStatus(ctx)
+	startedAtBoot := c.startsAtBoot(ctx, c.oldLayout)
+	if err := c.unregisterIfReplaced(ctx, c.oldLayout, c.nextLayout); err != nil {
 		return err
 	}
 
-	s, err := c.openService(ctx, c.next)
+	s, err := c.launchServicePlugin(ctx, c.nextLayout)
 	if err != nil {
 		return err
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
+	defer c.inst.deps.CloseManager(s.Manager)
 
-	if err := c.writeLayout(ctx, c.next, c.old); err != nil {
+	if err := c.writeLayout(ctx, c.nextLayout, c.oldLayout); err != nil {
 		return err
 	}
-	if err := c.activate(ctx, s, c.next); err != nil {
+	if err := c.enableAndRestart(ctx, s, c.nextLayout); err != nil {
 		return err
 	}
-	if err := c.inst.awaitRestart(ctx, before); err != nil {
+	if err := c.inst.awaitCheckInAfterRestart(ctx, before); err != nil {
 		return s.FailureWithLog(ctx, err.Error())
 	}
 
@@ -184,8 +184,8 @@ func (c *serviceChange) tryNewLayout(ctx context.Context, applied servicestate.S
 	}
 
 	if c.switchesManager() {
-		if err := c.inst.removeLimits(ctx); err != nil {
-			c.inst.setup.Verbosef("%v", err)
+		if err := c.inst.removeLimitsDropIn(ctx); err != nil {
+			c.inst.deps.Verbosef("%v", err)
 		}
 	}
 
@@ -198,42 +198,42 @@ func (c *serviceChange) restoreOldLayout(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	before, _ := c.inst.Status(ctx)
-	if err := c.unregisterIfReplaced(ctx, c.next, c.old); err != nil {
-		c.inst.setup.Verbosef("cannot remove the new service: %v", err)
+	before, _ := c.inst.AgentStatus(ctx)
+	if err := c.unregisterIfReplaced(ctx, c.nextLayout, c.oldLayout); err != nil {
+		c.inst.deps.Verbosef("cannot remove the new service: %v", err)
 	}
 
-	if err := errors.Join(c.writeLayout(ctx, c.old, c.next), c.inst.writeServiceState(ctx, c.state)); err != nil {
+	if err := errors.Join(c.writeLayout(ctx, c.oldLayout, c.nextLayout), c.inst.writeServiceState(ctx, c.priorState)); err != nil {
 		return err
 	}
 
-	s, err := c.openService(ctx, c.old)
+	s, err := c.launchServicePlugin(ctx, c.oldLayout)
 	if err == nil {
-		defer c.inst.setup.CloseManager(s.Manager)
-		err = c.activate(ctx, s, c.old)
+		defer c.inst.deps.CloseManager(s.Manager)
+		err = c.enableAndRestart(ctx, s, c.oldLayout)
 	}
 	if err == nil {
-		err = c.inst.awaitRestart(ctx, before)
+		err = c.inst.awaitCheckInAfterRestart(ctx, before)
 	}
 	if err != nil {
-		c.inst.setup.warn("the agent has not checked in under the old service files either: %v", err)
+		c.inst.deps.warn("the agent has not checked in under the old service files either: %v", err)
 	}
 
 	return nil
 }
 
-func (c *serviceChange) startsAtBoot(ctx context.Context, l layout) bool {
-	s, err := c.openService(ctx, l)
+func (c *serviceChange) startsAtBoot(ctx context.Context, l serviceLayout) bool {
+	s, err := c.launchServicePlugin(ctx, l)
 	if err != nil {
 		return false
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
+	defer c.inst.deps.CloseManager(s.Manager)
 	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
 	return err == nil && st.AtBoot
 }
 
 // unregisterIfReplaced unregisters the service `from`, unless `to` is the same service with other files.
-func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to layout) error {
+func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to serviceLayout) error {
 	sameUnit := from.Record.Manager == to.Record.Manager && from.Record.Unit == to.Record.Unit
 	if sameUnit && maps.Equal(from.Spec.Details, to.Spec.Details) {
 		return nil
@@ -241,12 +241,12 @@ func (c *serviceChange) unregisterIfReplaced(ctx context.Context, from, to layou
 	return c.unregister(ctx, from)
 }
 
-func (c *serviceChange) unregister(ctx context.Context, l layout) error {
-	s, err := c.openService(ctx, l)
+func (c *serviceChange) unregister(ctx context.Context, l serviceLayout) error {
+	s, err := c.launchServicePlugin(ctx, l)
 	if err != nil {
 		return err
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
+	defer c.inst.deps.CloseManager(s.Manager)
 
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return err
@@ -263,7 +263,7 @@ func (c *serviceChange) removeFiles(ctx context.Context, files []sdk.File) error
 		if f.Content == nil { // edited
 			continue
 		}
-		if err := c.inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
+		if err := c.inst.RemoteShell.Remove(ctx, f.Owner == "root", f.Path); err != nil {
 			return err
 		}
 	}
@@ -275,7 +275,7 @@ func (c *serviceChange) writeFiles(ctx context.Context, files []sdk.File) error 
 		if f.Content == nil { // edited
 			continue
 		}
-		if _, err := c.inst.writeFile(ctx, f); err != nil {
+		if _, err := c.inst.writeServiceFile(ctx, f); err != nil {
 			return err
 		}
 	}
@@ -283,28 +283,28 @@ func (c *serviceChange) writeFiles(ctx context.Context, files []sdk.File) error 
 }
 
 // writeLayout writes the files and the record of a layout, and removes the files that only `replaced` has.
-func (c *serviceChange) writeLayout(ctx context.Context, l, replaced layout) error {
-	s := &osservice.Service{Spec: l.Spec, WriteFile: c.inst.writeFile}
-	if err := errors.Join(s.WriteGuard(ctx), c.writeFiles(ctx, l.Files), s.WriteRecord(ctx, l.Record)); err != nil {
+func (c *serviceChange) writeLayout(ctx context.Context, l, replaced serviceLayout) error {
+	s := &osservice.Service{Spec: l.Spec, WriteFile: c.inst.writeServiceFile}
+	if err := errors.Join(s.WriteCrashGuard(ctx), c.writeFiles(ctx, l.Files), s.WriteRecord(ctx, l.Record)); err != nil {
 		return err
 	}
 	dropped := slices.DeleteFunc(slices.Clone(replaced.Files), func(f sdk.File) bool { return hasPath(l.Files, f.Path) })
 	return c.removeFiles(ctx, dropped)
 }
 
-// activate makes the service manager use the files on the disk, now and, unless l is disabled, at boot.
-func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l layout) error {
+// enableAndRestart makes the service manager use the files on the disk, now and, unless l is disabled, at boot.
+func (c *serviceChange) enableAndRestart(ctx context.Context, s *osservice.Service, l serviceLayout) error {
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}
 
-	if !l.Disabled {
+	if !l.DisabledAtBoot {
 		if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
 			return err
 		}
 	}
 
-	if err := osservice.Flush(ctx, c.inst.Remote); err != nil {
+	if err := osservice.SyncFileSystems(ctx, c.inst.RemoteShell); err != nil {
 		return err
 	}
 	if err := s.Restart(ctx); err != nil {
@@ -314,14 +314,14 @@ func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l la
 	return s.AwaitRunning(ctx)
 }
 
-// awaitRestart waits until a process other than the one that reported `before` has checked in.
-func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentStatus) error {
+// awaitCheckInAfterRestart waits until a process other than the one that reported `before` has checked in.
+func (inst *Installation) awaitCheckInAfterRestart(ctx context.Context, before wire.AgentStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, checkInTimeout)
 	defer cancel()
 
 	why := "the agent does not respond"
 	for delays := agentPollDelays(); ; {
-		now, err := inst.Status(ctx)
+		now, err := inst.AgentStatus(ctx)
 		switch {
 		case err != nil:
 		case before.StartedAt != nil && !now.RestartedSince(&before):

@@ -16,30 +16,30 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// ServiceStep is the part of the service step that runs on the machine. Its caller must exclude other runs.
-type ServiceStep struct {
-	Local
-	// LaunchFrom starts a service manager plugin of an installed version.
-	LaunchFrom func(ctx context.Context, version, name string) (osservice.Manager, error)
+// LocalServiceStep is the part of the service step that runs on the machine. Its caller must exclude other runs.
+type LocalServiceStep struct {
+	LocalMaintainer
+	// LaunchVersionPlugin starts a service manager plugin of an installed version.
+	LaunchVersionPlugin func(ctx context.Context, version, name string) (osservice.ManagerPlugin, error)
 	// RetryFailed is the argument of servicestate.NeedsApply.
 	RetryFailed bool
 }
 
-func (s ServiceStep) readVersionLink(name string) string {
+func (s LocalServiceStep) readVersionLink(name string) string {
 	to, _ := os.Readlink(filepath.Join(s.Dirs.Data, name))
 	return filepath.Base(to)
 }
 
 // CurrentVersion returns the content hash of the current version.
-func (s ServiceStep) CurrentVersion() string { return s.readVersionLink(agentpath.CurrentLink) }
+func (s LocalServiceStep) CurrentVersion() string { return s.readVersionLink(agentpath.CurrentLink) }
 
-func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*serviceChange, error) {
-	inst, err := s.findInstallation(ctx, s.newProgress().setup)
+func (s LocalServiceStep) newChange(ctx context.Context, req ServiceRequest) (*serviceChange, error) {
+	inst, err := s.findInstallation(ctx, s.newStepRunner().deps)
 	if err != nil {
 		return nil, err
 	}
 
-	record, err := inst.ReadRecord(ctx)
+	record, err := inst.ReadServiceRecord(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -47,26 +47,26 @@ func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*servic
 		return nil, errors.New("no service is registered")
 	}
 
-	inst.UseRecord(record)
+	inst.SetServiceRecord(record)
 	// The version that is being applied comes last, because it is the least likely to have written the old files.
 	versions := []string{s.CurrentVersion(), s.readVersionLink(agentpath.PreviousLink)}
-	versions = slices.DeleteFunc(versions, func(v string) bool { return v == req.Version || v == "." })
-	return &serviceChange{inst: inst, req: req, launch: s.LaunchFrom, candidateVersions: append(versions, req.Version)}, nil
+	versions = slices.DeleteFunc(versions, func(v string) bool { return v == req.VersionID || v == "." })
+	return &serviceChange{inst: inst, req: req, launchPlugin: s.LaunchVersionPlugin, possibleWriterVersions: append(versions, req.VersionID)}, nil
 }
 
 // Apply undoes an interrupted change, and then applies the files of a version.
-func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutcome, error) {
+func (s LocalServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutcome, error) {
 	c, err := s.newChange(ctx, req)
 	if err != nil {
 		return ServiceOutcome{}, err
 	}
 
-	if err := c.recover(ctx); err != nil {
+	if err := c.undoInterrupted(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
 
 	var outcome ServiceOutcome
-	if err = c.render(ctx); err == nil {
+	if err = c.renderNextLayout(ctx); err == nil {
 		outcome, err = c.run(ctx)
 	}
 
@@ -75,67 +75,67 @@ func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutc
 		return ServiceOutcome{NeedsWorkstation: true}, nil
 	case pluginUnavailable(err):
 		why := outdatedWarning("the machine cannot run the plugin: "+err.Error(), updateOverSSH)
-		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, c.keepOldFiles(ctx, why)
+		return ServiceOutcome{NeedsWorkstation: true, OutdatedWarning: why}, c.recordOldFilesKept(ctx, why)
 	}
 
 	return outcome, err
 }
 
-// Recover undoes an interrupted change.
-func (s ServiceStep) Recover(ctx context.Context) error {
+// UndoInterruptedChange undoes an interrupted change.
+func (s LocalServiceStep) UndoInterruptedChange(ctx context.Context) error {
 	c, err := s.newChange(ctx, ServiceRequest{})
 	if err != nil {
 		return err
 	}
-	return c.recover(ctx)
+	return c.undoInterrupted(ctx)
 }
 
 // LockIfPending takes the install lock if the current version's files remain to be applied, and reports whether they do. That
 // is so if a released installer or the guard changed the version. It takes the lock only then, because an install
 // that finds it taken fails.
-func (s ServiceStep) LockIfPending(ctx context.Context) (bool, error) {
-	c, err := s.newChange(ctx, ServiceRequest{Version: s.CurrentVersion()})
+func (s LocalServiceStep) LockIfPending(ctx context.Context) (bool, error) {
+	c, err := s.newChange(ctx, ServiceRequest{VersionID: s.CurrentVersion()})
 	if err != nil {
 		return false, err
 	}
-	if !c.worthTrying(ctx) {
+	if !c.wouldChangeAnything(ctx) {
 		return false, nil
 	}
 
-	if err := c.inst.awaitRestart(ctx, wire.AgentStatus{}); err != nil { // without the plane, even good files would fail
+	if err := c.inst.awaitCheckInAfterRestart(ctx, wire.AgentStatus{}); err != nil { // without the plane, even good files would fail
 		return false, err
 	}
 
 	try := func() error {
-		if !s.isPending() {
+		if !s.filesNeedApply() {
 			return nil
 		}
 		return lock.Try(ctx, s.Dirs.Data)
 	}
 
-	for err = lock.Wait(ctx, try, func() {}); HasCode(err, lock.CodeHeld) && ctx.Err() == nil; {
-		err = lock.Wait(ctx, try, func() {})
+	for err = lock.RetryWhileHeld(ctx, try, func() {}); HasCode(err, lock.CodeHeld) && ctx.Err() == nil; {
+		err = lock.RetryWhileHeld(ctx, try, func() {})
 	}
 
-	return err == nil && s.isPending(), err
+	return err == nil && s.filesNeedApply(), err
 }
 
-func (s ServiceStep) isPending() bool {
+func (s LocalServiceStep) filesNeedApply() bool {
 	return servicestate.NeedsApply(s.Dirs.Data, s.CurrentVersion(), s.RetryFailed)
 }
 
-// worthTrying reports whether the step would change the files or the warning. It needs no lock.
-func (c *serviceChange) worthTrying(ctx context.Context) bool {
+// wouldChangeAnything reports whether the step would change the files or the warning. It needs no lock.
+func (c *serviceChange) wouldChangeAnything(ctx context.Context) bool {
 	if _, err := os.Lstat(c.journalFile()); err == nil {
 		return true
 	}
 
-	err := c.render(ctx)
+	err := c.renderNextLayout(ctx)
 	if err == nil {
 		err = c.compareFiles(ctx)
 	}
 
-	warns := c.state.Outdated != nil && c.state.Version == c.req.Version
+	warns := c.priorState.OutdatedWarning != nil && c.priorState.AppliedVersionID == c.req.VersionID
 	switch {
 	case err != nil:
 		return fault.CodeOf(err) != plugin.CodeMissing
@@ -148,9 +148,9 @@ func (c *serviceChange) worthTrying(ctx context.Context) bool {
 
 // ApplyPending applies the current version's files after LockIfPending. It records a failure, so that the restarted agent
 // does not try again.
-func (s ServiceStep) ApplyPending(ctx context.Context) (ServiceOutcome, error) {
-	req := ServiceRequest{Version: s.CurrentVersion(), Unattended: true}
-	if err := s.Recover(ctx); err != nil || !s.isPending() {
+func (s LocalServiceStep) ApplyPending(ctx context.Context) (ServiceOutcome, error) {
+	req := ServiceRequest{VersionID: s.CurrentVersion(), Unattended: true}
+	if err := s.UndoInterruptedChange(ctx); err != nil || !s.filesNeedApply() {
 		return ServiceOutcome{}, err
 	}
 
@@ -161,16 +161,16 @@ func (s ServiceStep) ApplyPending(ctx context.Context) (ServiceOutcome, error) {
 
 	c, err := s.newChange(ctx, req)
 	if err == nil {
-		c.state = servicestate.Read(s.Dirs.Data)
-		err = c.keepOldFiles(ctx, outdatedWarning("the new ones do not work", updateWhenFixed))
+		c.priorState = servicestate.Read(s.Dirs.Data)
+		err = c.recordOldFilesKept(ctx, outdatedWarning("the new ones do not work", updateWhenFixed))
 	}
 
 	return outcome, errors.Join(failure, err)
 }
 
 // SwitchManager moves the agent to another service manager.
-func (l Local) SwitchManager(ctx context.Context, name string) error {
-	inst, err := l.openInstallation(ctx, l.newProgress(), (*Installation).LockAndRead)
+func (l LocalMaintainer) SwitchManager(ctx context.Context, name string) error {
+	inst, err := l.findAndLock(ctx, l.newStepRunner(), (*Installation).LockAndLoad)
 	if err != nil {
 		return err
 	}
@@ -179,15 +179,15 @@ func (l Local) SwitchManager(ctx context.Context, name string) error {
 
 // SwitchManager moves the agent to another service manager, whose plugin is in the given version.
 func (inst *Installation) SwitchManager(ctx context.Context, version, name string) error {
-	outcome, err := inst.ApplyService(ctx, ServiceRequest{Version: version, Manager: name}, "")
+	outcome, err := inst.ApplyServiceFiles(ctx, ServiceRequest{VersionID: version, SwitchToManager: name}, "")
 	if err != nil || outcome.Applied {
 		return err
 	}
 	why := "the machine's version of the agent is too old or does not have that plugin; update it first"
 	if inst.DiskState.HasStopLatch {
 		why = "a user stopped the agent; start it first"
-	} else if outcome.Outdated != nil {
-		why = outcome.Outdated.Detail
+	} else if outcome.OutdatedWarning != nil {
+		why = outcome.OutdatedWarning.Detail
 	}
-	return fault.New(fault.Refused, "service_manager", "cannot switch from %s to %s: %s", inst.Record.Manager, name, why)
+	return fault.New(fault.Refused, "service_manager", "cannot switch from %s to %s: %s", inst.ServiceRecord.Manager, name, why)
 }

@@ -20,43 +20,43 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// layout is one way to register a service: a plugin, and the files that it renders.
-type layout struct {
-	Version string             `json:"Version"` // the version that has the plugin
-	Spec    sdk.Spec           `json:"Spec"`
-	Record  wire.ServiceRecord `json:"Record"`
-	Files   []sdk.File         `json:"Files"`
-	// Disabled means that the service must not start at boot.
-	Disabled bool `json:"Disabled,omitempty"`
+// serviceLayout is one way to register a service: a plugin, and the files that it renders.
+type serviceLayout struct {
+	PluginVersionID string             `json:"Version"` // the version that has the plugin
+	Spec            sdk.Spec           `json:"Spec"`
+	Record          wire.ServiceRecord `json:"Record"`
+	Files           []sdk.File         `json:"Files"`
+	// DisabledAtBoot means that the service must not start at boot.
+	DisabledAtBoot bool `json:"Disabled,omitempty"`
 }
 
 // serviceChange is one run of the service step.
 type serviceChange struct {
-	inst              *Installation
-	req               ServiceRequest
-	launch            func(ctx context.Context, version, name string) (osservice.Manager, error)
-	candidateVersions []string // the versions that may have written the old files; the last one is req.Version
-	onWorkstation     bool     // the step runs on the workstation, and must not trust the data directory
-	knownHashes       []servicestate.FileHash
-	savedLayouts      []savedLayout // only if remote
+	inst                   *Installation
+	req                    ServiceRequest
+	launchPlugin           func(ctx context.Context, version, name string) (osservice.ManagerPlugin, error)
+	possibleWriterVersions []string // the versions that may have written the old files; the last one is req.Version
+	onWorkstation          bool     // the step runs on the workstation, and must not trust the data directory
+	uneditedHashes         []servicestate.FileHash
+	savedLayouts           []savedLayout // only if the step runs on the workstation
 
 	// Set by render.
-	state          servicestate.State
-	next           layout
-	renderedHashes []servicestate.FileHash // the files of next without any edits, so that those still count as edits
-	keepsSessions  bool
+	priorState           servicestate.State
+	nextLayout           serviceLayout
+	renderedHashes       []servicestate.FileHash // the files of next without any edits, so that those still count as edits
+	restartKeepsSessions bool
 
 	// Set by compareFiles.
-	old            layout
-	oldRendered    []sdk.File // what the old plugin renders, if that is known
-	isMinor        bool       // the files differ, but not significantly
-	editedPaths    []string   // files that differ between the versions, and that an administrator changed
-	hasForeignFile bool       // one of them belongs to another installation in a shared home
-	missingFiles   []sdk.File // old files that are not on the disk
-	filesDiffer    bool
+	oldLayout         serviceLayout
+	oldRenderedFiles  []sdk.File // what the old plugin renders, if that is known
+	isMinorDifference bool       // the files differ, but not significantly
+	editedPaths       []string   // files that differ between the versions, and that an administrator changed
+	hasOtherHostsFile bool       // one of them belongs to another installation in a shared home
+	missingFiles      []sdk.File // old files that are not on the disk
+	filesDiffer       bool
 }
 
-func (inst *Installation) lacksRoot() bool {
+func (inst *Installation) systemScopeLacksRoot() bool {
 	return inst.Scope == agentpath.ScopeSystem && inst.Facts.UID != 0
 }
 
@@ -66,12 +66,12 @@ func pluginUnavailable(err error) bool {
 }
 
 func (c *serviceChange) switchesManager() bool {
-	return c.req.Manager != "" && c.req.Manager != c.inst.Record.Manager
+	return c.req.SwitchToManager != "" && c.req.SwitchToManager != c.inst.ServiceRecord.Manager
 }
 
-// openService starts the plugin of a layout. The caller must close the service's Manager.
-func (c *serviceChange) openService(ctx context.Context, l layout) (*osservice.Service, error) {
-	m, err := c.launch(ctx, l.Version, l.Record.Manager)
+// launchServicePlugin starts the plugin of a layout. The caller must close the service's Manager.
+func (c *serviceChange) launchServicePlugin(ctx context.Context, l serviceLayout) (*osservice.Service, error) {
+	m, err := c.launchPlugin(ctx, l.PluginVersionID, l.Record.Manager)
 	if err != nil {
 		return nil, err
 	}
@@ -81,25 +81,25 @@ func (c *serviceChange) openService(ctx context.Context, l layout) (*osservice.S
 }
 
 // recordedLayout returns the registered service's layout for the plugin of a version, without its files.
-func (c *serviceChange) recordedLayout(version string) layout {
-	spec := c.inst.spec()
-	spec.Details = c.state.Details
-	return layout{Version: version, Spec: spec, Record: *c.inst.Record}
+func (c *serviceChange) recordedLayout(version string) serviceLayout {
+	spec := c.inst.serviceSpec()
+	spec.Details = c.priorState.DetectionDetails
+	return serviceLayout{PluginVersionID: version, Spec: spec, Record: *c.inst.ServiceRecord}
 }
 
-// render computes the new layout.
-func (c *serviceChange) render(ctx context.Context) (err error) {
-	if c.state, err = osservice.ReadState(ctx, c.inst.Remote, c.inst.Dirs.Data); err != nil {
+// renderNextLayout computes the new layout.
+func (c *serviceChange) renderNextLayout(ctx context.Context) (err error) {
+	if c.priorState, err = osservice.ReadState(ctx, c.inst.RemoteShell, c.inst.Dirs.Data); err != nil {
 		return err
 	}
 
-	c.next = c.recordedLayout(c.req.Version)
-	c.next.Record.Manager = cmp.Or(c.req.Manager, c.next.Record.Manager)
-	s, err := c.openService(ctx, c.next)
+	c.nextLayout = c.recordedLayout(c.req.VersionID)
+	c.nextLayout.Record.Manager = cmp.Or(c.req.SwitchToManager, c.nextLayout.Record.Manager)
+	s, err := c.launchServicePlugin(ctx, c.nextLayout)
 	if err != nil {
 		return err
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
+	defer c.inst.deps.CloseManager(s.Manager)
 
 	found, err := s.Manager.Detect(ctx, s.Host)
 	if err != nil {
@@ -108,32 +108,32 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 
 	if why := osservice.UnusableReason(found, c.inst.Scope); why != "" {
 		if c.switchesManager() {
-			return osservice.NoManagerError(c.inst.Scope, []string{c.req.Manager + ": " + why}, UserScopeHint)
+			return osservice.NoManagerError(c.inst.Scope, []string{c.req.SwitchToManager + ": " + why}, UserScopeHint)
 		}
 		// Detect can fail to see the running service manager, for example without sudo. Keep what the install found.
-		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.Record.StayWhenStopped, Details: c.state.Details}
+		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.ServiceRecord.StayWhenStopped, Details: c.priorState.DetectionDetails}
 	}
 
 	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
-	needsLinger := slices.Contains(c.inst.Record.Needs, sdk.NeedLinger)
+	needsLinger := slices.Contains(c.inst.ServiceRecord.Needs, sdk.NeedLinger)
 	found.Linger = found.Linger || (needsLinger && (!c.switchesManager() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
-	c.next = layout{Version: c.req.Version, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
-	c.renderedHashes = osservice.Hashes(rendered.Files)
-	c.keepsSessions = found.SparesSessions
+	c.nextLayout = serviceLayout{PluginVersionID: c.req.VersionID, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
+	c.renderedHashes = osservice.FileHashes(rendered.Files)
+	c.restartKeepsSessions = found.SparesSessions
 	return err
 }
 
 // findOldLayout returns the layout of the plugin that wrote the old files. If that one is gone, it prefers the new plugin, because
 // any other may have been left for being broken.
-// It adds what each plugin renders to c.knownHashes, because released installs recorded no hashes.
-func (c *serviceChange) findOldLayout(ctx context.Context) (layout, error) {
-	var best *layout
+// It adds what each plugin renders to c.uneditedHashes, because released installs recorded no hashes.
+func (c *serviceChange) findOldLayout(ctx context.Context) (serviceLayout, error) {
+	var best *serviceLayout
 	var failure error
-	for _, version := range c.candidateVersions {
+	for _, version := range c.possibleWriterVersions {
 		l := c.recordedLayout(version)
-		s, err := c.openService(ctx, l)
+		s, err := c.launchServicePlugin(ctx, l)
 		if err != nil {
 			failure = err
 			continue
@@ -141,17 +141,17 @@ func (c *serviceChange) findOldLayout(ctx context.Context) (layout, error) {
 
 		rendered, err := s.Render(ctx)
 		differ, _ := s.FilesDiffer(ctx)
-		c.inst.setup.CloseManager(s.Manager)
+		c.inst.deps.CloseManager(s.Manager)
 		if err != nil {
 			failure = err
 			continue
 		}
 
 		l.Files = rendered.Files
-		c.knownHashes = append(c.knownHashes, osservice.Hashes(l.Files)...)
-		wroteFiles := !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written)
-		if wroteFiles || (c.oldRendered == nil && len(c.state.Written) == 0) {
-			c.oldRendered = l.Files
+		c.uneditedHashes = append(c.uneditedHashes, osservice.FileHashes(l.Files)...)
+		wroteFiles := !differ || slices.Equal(osservice.FileHashes(l.Files), c.priorState.WrittenFiles)
+		if wroteFiles || (c.oldRenderedFiles == nil && len(c.priorState.WrittenFiles) == 0) {
+			c.oldRenderedFiles = l.Files
 		}
 		if wroteFiles {
 			return l, nil
@@ -161,7 +161,7 @@ func (c *serviceChange) findOldLayout(ctx context.Context) (layout, error) {
 	}
 
 	if best == nil {
-		return layout{}, failure
+		return serviceLayout{}, failure
 	}
 
 	return *best, nil
@@ -172,7 +172,7 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 	onDisk := map[string][]byte{}
 	read := func(files []sdk.File) error {
 		for _, f := range files {
-			if onDisk[f.Path], err = osservice.ReadFile(ctx, c.inst.Remote, f); errors.Is(err, sdk.ErrDenied) {
+			if onDisk[f.Path], err = osservice.ReadServiceFile(ctx, c.inst.RemoteShell, f); errors.Is(err, sdk.ErrDenied) {
 				onDisk[f.Path] = c.presumedContent(f)
 			} else if err != nil {
 				return err
@@ -181,46 +181,46 @@ func (c *serviceChange) compareFiles(ctx context.Context) (err error) {
 		return nil
 	}
 
-	if err := read(c.next.Files); err != nil {
+	if err := read(c.nextLayout.Files); err != nil {
 		return err
 	}
 
-	dropsFile := slices.ContainsFunc(c.state.Written, func(w servicestate.FileHash) bool { return !hasPath(c.next.Files, w.Path) })
-	movesService := c.switchesManager() || c.next.Record.Unit != c.inst.Record.Unit || c.detailsChanged()
-	mustRestart := c.state.Unproven || movesService || dropsFile
+	dropsFile := slices.ContainsFunc(c.priorState.WrittenFiles, func(w servicestate.FileHash) bool { return !hasPath(c.nextLayout.Files, w.Path) })
+	movesService := c.switchesManager() || c.nextLayout.Record.Unit != c.inst.ServiceRecord.Unit || c.detailsChanged()
+	mustRestart := c.priorState.FilesUnproven || movesService || dropsFile
 
 	isStale := func(f sdk.File) bool { return !bytes.Equal(onDisk[f.Path], f.Content) }
-	if !mustRestart && !slices.ContainsFunc(c.next.Files, isStale) {
+	if !mustRestart && !slices.ContainsFunc(c.nextLayout.Files, isStale) {
 		return nil
 	}
 
-	if c.old, err = c.findOldLayout(ctx); err != nil {
+	if c.oldLayout, err = c.findOldLayout(ctx); err != nil {
 		return err
 	}
-	if err := read(c.old.Files); err != nil {
+	if err := read(c.oldLayout.Files); err != nil {
 		return err
 	}
 
-	history := fileHistory{lastWritten: c.state.Written, knownHashes: c.knownHashes, oldRendered: c.oldRendered}
-	plan := planFiles(c.old.Files, c.next.Files, onDisk, history, c.req.Overwrite)
-	c.old.Files = plan.old
-	c.next.Files = plan.next
+	history := fileHistory{lastWritten: c.priorState.WrittenFiles, uneditedHashes: c.uneditedHashes, oldRendered: c.oldRenderedFiles}
+	plan := planFiles(c.oldLayout.Files, c.nextLayout.Files, onDisk, history, c.req.OverwriteEdits)
+	c.oldLayout.Files = plan.oldFiles
+	c.nextLayout.Files = plan.nextFiles
 	c.editedPaths = plan.editedPaths
-	c.hasForeignFile = slices.ContainsFunc(c.editedPaths, func(path string) bool { return osservice.NamesOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
-	c.missingFiles = slices.DeleteFunc(slices.Clone(plan.old), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
+	c.hasOtherHostsFile = slices.ContainsFunc(c.editedPaths, func(path string) bool { return osservice.StartsOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
+	c.missingFiles = slices.DeleteFunc(slices.Clone(plan.oldFiles), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
 	c.filesDiffer = mustRestart || plan.differs
-	c.isMinor = !mustRestart && !plan.isSignificant
+	c.isMinorDifference = !mustRestart && !plan.isSignificant
 	return nil
 }
 
 // detailsChanged reports whether Detect now finds something else, such as another service directory.
 func (c *serviceChange) detailsChanged() bool {
-	return len(c.state.Details) > 0 && !maps.Equal(c.state.Details, c.next.Spec.Details)
+	return len(c.priorState.DetectionDetails) > 0 && !maps.Equal(c.priorState.DetectionDetails, c.nextLayout.Spec.Details)
 }
 
 // presumedContent stands in for a file that only root can read.
 func (c *serviceChange) presumedContent(f sdk.File) []byte {
-	if c.state.IsEdited(f.Path, f.Content) { // fleet wrote something else
+	if c.priorState.IsEdited(f.Path, f.Content) { // fleet wrote something else
 		return nil
 	}
 	return f.Content
@@ -232,17 +232,17 @@ func hasPath(files []sdk.File, path string) bool {
 
 // filePlan is the result of planFiles.
 type filePlan struct {
-	old, next     []sdk.File // an edited file that the new version does not change has no Content in either
-	editedPaths   []string   // the edited files that the change would overwrite or remove
-	differs       bool
-	isSignificant bool // a file differs significantly
+	oldFiles, nextFiles []sdk.File // an edited file that the new version does not change has no Content in either
+	editedPaths         []string   // the edited files that the change would overwrite or remove
+	differs             bool
+	isSignificant       bool // a file differs significantly
 }
 
 // fileHistory is what is known about the origin of the files on the disk.
 type fileHistory struct {
-	lastWritten []servicestate.FileHash // what fleet last wrote
-	knownHashes []servicestate.FileHash // what else it may have written
-	oldRendered []sdk.File              // what the old plugin renders
+	lastWritten    []servicestate.FileHash // what fleet last wrote
+	uneditedHashes []servicestate.FileHash // what else it may have written
+	oldRendered    []sdk.File              // what the old plugin renders
 }
 
 // matchesEditBase reports whether f is, in its significant content, the file that an administrator's edit started from.
@@ -270,7 +270,7 @@ func significantContent(content []byte) string {
 func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, overwrite bool) (p filePlan) {
 	isEdited := func(path string) bool {
 		have := servicestate.HashFile(path, onDisk[path])
-		return len(onDisk[path]) > 0 && !slices.Contains(h.lastWritten, have) && !slices.Contains(h.knownHashes, have)
+		return len(onDisk[path]) > 0 && !slices.Contains(h.lastWritten, have) && !slices.Contains(h.uneditedHashes, have)
 	}
 
 	untouched := map[string]bool{}
@@ -291,7 +291,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 			p.editedPaths = append(p.editedPaths, f.Path)
 		}
 
-		p.next = append(p.next, f)
+		p.nextFiles = append(p.nextFiles, f)
 	}
 
 	for _, f := range old {
@@ -308,7 +308,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 		} else if len(onDisk[f.Path]) > 0 {
 			f.Content = onDisk[f.Path]
 		}
-		p.old = append(p.old, f)
+		p.oldFiles = append(p.oldFiles, f)
 	}
 
 	return p
@@ -334,17 +334,17 @@ const (
 
 // refusalReason returns the reason why the files must not be changed, or nil.
 func (c *serviceChange) refusalReason(sessions int) *wire.Blocker {
-	needsRoot := slices.ContainsFunc(c.next.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
+	needsRoot := slices.ContainsFunc(c.nextLayout.Files, func(f sdk.File) bool { return f.Owner == "root" && c.inst.Facts.UID != 0 })
 	switch {
-	case !c.onWorkstation && (needsRoot || c.inst.lacksRoot()):
+	case !c.onWorkstation && (needsRoot || c.inst.systemScopeLacksRoot()):
 		return outdatedWarning("only root can change them", fmt.Sprintf(updateWithSudo, c.inst.Facts.User))
-	case c.onWorkstation && !c.switchesManager() && c.old.Record.Unit != c.next.Record.Unit: // only the old plugin can stop the old service
+	case c.onWorkstation && !c.switchesManager() && c.oldLayout.Record.Unit != c.nextLayout.Record.Unit: // only the old plugin can stop the old service
 		return outdatedWarning("the plugin renames a system service", "to apply the new ones, run fleet uninstall MACHINE, and install again")
-	case !c.keepsSessions && sessions > 0:
-		return outdatedWarning("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
-	case c.hasForeignFile:
+	case !c.restartKeepsSessions && sessions > 0:
+		return outdatedWarning("a restart by "+c.nextLayout.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
+	case c.hasOtherHostsFile:
 		return outdatedWarning("another host that shares the home directory wrote "+c.editedPaths[0], "to give this host its own service, run fleet install for it again")
-	case len(c.editedPaths) > 0 && !c.req.Overwrite: // this comes last, because the flag overcomes none of the others
+	case len(c.editedPaths) > 0 && !c.req.OverwriteEdits: // this comes last, because the flag overcomes none of the others
 		return outdatedWarning(c.describeEdits(), overwriteEdits)
 	}
 
@@ -362,8 +362,8 @@ while [ -n "$d" ] && [ ! -e "$d" ]; do d=${d%/*}; done
 
 // unwritableWarning returns a warning if the new files cannot be written, as with a read-only /etc.
 func (c *serviceChange) unwritableWarning(ctx context.Context) *wire.Blocker {
-	for _, f := range c.next.Files {
-		out, _ := c.inst.Remote.RunForOutput(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
+	for _, f := range c.nextLayout.Files {
+		out, _ := c.inst.RemoteShell.RunForOutput(ctx, f.Owner == "root" && c.onWorkstation, hostshell.Script{Body: unwritableScript, Args: []string{f.Path}})
 		if len(out) > 0 {
 			return outdatedWarning(f.Path+" cannot be written", "make its directory writable; then, "+updateOverSSH)
 		}

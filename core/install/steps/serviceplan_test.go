@@ -43,8 +43,8 @@ func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
 		{"edited and dropped", "mine", "v1", "", true, true, "mine"},
 	} {
 		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)},
-			fileHistory{lastWritten: hashOf(c.written), knownHashes: hashOf("v1")}, false)
-		if p.differs != c.differs || slices.Contains(p.editedPaths, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
+			fileHistory{lastWritten: hashOf(c.written), uneditedHashes: hashOf("v1")}, false)
+		if p.differs != c.differs || slices.Contains(p.editedPaths, "/unit") != c.edited || string(p.oldFiles[0].Content) != c.restores {
 			t.Errorf("%s: got %+v", c.name, p)
 		}
 	}
@@ -65,7 +65,7 @@ func TestOnlyEssentialChangesMatter(t *testing.T) { // R4
 		{name: "overwritten", onDisk: "mine", next: v1, overwrite: true, differs: true, matters: true, edited: true},
 		{name: "nothing to overwrite", onDisk: v1, next: v1, overwrite: true},
 	} {
-		history := fileHistory{knownHashes: hashOf(v1), oldRendered: unit(v1)}
+		history := fileHistory{uneditedHashes: hashOf(v1), oldRendered: unit(v1)}
 		p := planFiles(unit(v1), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, history, c.overwrite)
 		if p.differs != c.differs || p.isSignificant != c.matters || (len(p.editedPaths) > 0) != c.edited {
 			t.Errorf("got %+v, want %+v", p, c)
@@ -93,9 +93,9 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		{name: "edited file", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, keeps: true},
 		{name: "--overwrite-service-files", scope: agentpath.ScopeUser, uid: 7, edited: []string{"/unit"}, overwrite: true},
 	} {
-		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, onWorkstation: c.remote, keepsSessions: !c.kills,
-			next: layout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
-		change.editedPaths, change.req.Overwrite = c.edited, c.overwrite
+		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, onWorkstation: c.remote, restartKeepsSessions: !c.kills,
+			nextLayout: serviceLayout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
+		change.editedPaths, change.req.OverwriteEdits = c.edited, c.overwrite
 		if why := change.refusalReason(c.sessions); (why != nil) != c.keeps {
 			t.Errorf("%s: got %+v", c.name, why)
 		}
@@ -112,8 +112,8 @@ func TestRootCopyIsChosenByItsOriginalFiles(t *testing.T) { // R4
 		{name: "edited, and the user wants no edits", saved: "mine", wanted: "v1", overwrite: true},
 		{name: "another version", saved: "mine", wanted: "v0"},
 	} {
-		saved := savedLayout{layout{Files: unit(c.saved)}, servicestate.State{Written: hashOf("v1")}}
-		change := &serviceChange{req: ServiceRequest{Overwrite: c.overwrite}, savedLayouts: []savedLayout{saved}}
+		saved := savedLayout{serviceLayout{Files: unit(c.saved)}, servicestate.State{WrittenFiles: hashOf("v1")}}
+		change := &serviceChange{req: ServiceRequest{OverwriteEdits: c.overwrite}, savedLayouts: []savedLayout{saved}}
 		if used := change.useSavedLayout(hashOf(c.wanted)); used != c.used {
 			t.Errorf("%s: the copy is used: %v", c.name, used)
 		} else if used && !slices.Equal(change.renderedHashes, hashOf("v1")) {

@@ -27,11 +27,11 @@ const maxJournal = 8 << 20
 // journal is the content of servicestate.JournalFile. It is written before the recovery service is registered, and
 // removed after that service, so whatever an interruption leaves can be found.
 type journal struct {
-	Old      layout             `json:"Old"`
-	Next     layout             `json:"Next"`
-	State    servicestate.State `json:"State"`    // before the change
-	Recovery *layout            `json:"Recovery"` // nil if there is no recovery service
-	Changing bool               `json:"Changing"` // the agent's service may be neither the old one nor a proven new one
+	OldLayout      serviceLayout      `json:"Old"`
+	NextLayout     serviceLayout      `json:"Next"`
+	PriorState     servicestate.State `json:"State"`    // before the change
+	RecoveryLayout *serviceLayout     `json:"Recovery"` // nil if there is no recovery service
+	Changing       bool               `json:"Changing"` // the agent's service may be neither the old one nor a proven new one
 
 	recoveryErr error // why no recovery service is running, or nil
 }
@@ -48,46 +48,48 @@ func (c *serviceChange) writeJournal(j *journal) error {
 	return durable.WriteFile(c.journalFile(), b, 0o600)
 }
 
-// startRecovery writes the journal and starts the recovery service. Starting it now, and not only at the next boot,
+// startRecoveryService writes the journal and starts the recovery service. Starting it now, and not only at the next boot,
 // proves that it works, and covers a step that is killed.
-func (c *serviceChange) startRecovery(ctx context.Context) (*journal, error) {
-	j := &journal{Old: c.old, Next: c.next, State: c.state}
-	j.recoveryErr = c.registerRecovery(ctx, j)
+func (c *serviceChange) startRecoveryService(ctx context.Context) (*journal, error) {
+	j := &journal{OldLayout: c.oldLayout, NextLayout: c.nextLayout, PriorState: c.priorState}
+	j.recoveryErr = c.registerRecoveryService(ctx, j)
 	j.Changing = j.recoveryErr == nil || !c.req.Unattended
 	return j, c.writeJournal(j)
 }
 
-func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error {
+func (c *serviceChange) registerRecoveryService(ctx context.Context, j *journal) error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
 	}
 
-	l := c.old
-	l.Disabled = false
+	l := c.oldLayout
+	l.DisabledAtBoot = false
 	l.Spec.Name = strings.Replace(l.Spec.Name, "agent", "recovery", 1)
 	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
 
 	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
 	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.StopLatchFile)
-	s, err := c.openService(ctx, l)
+	s, err := c.launchServicePlugin(ctx, l)
 	if err != nil {
 		return err
 	}
-	defer c.inst.setup.CloseManager(s.Manager)
+	defer c.inst.deps.CloseManager(s.Manager)
 
 	rendered, err := s.Render(ctx)
 	if err != nil {
 		return err
 	}
 
-	isShared := func(f sdk.File) bool { return hasPath(c.old.Files, f.Path) || hasPath(c.next.Files, f.Path) }
-	if rendered.Unit == c.old.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
+	isShared := func(f sdk.File) bool {
+		return hasPath(c.oldLayout.Files, f.Path) || hasPath(c.nextLayout.Files, f.Path)
+	}
+	if rendered.Unit == c.oldLayout.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
 		return errors.New("the plugin ignores Spec.Name, so it cannot register a second service")
 	}
 
 	l.Files = rendered.Files
-	j.Recovery = &l
+	j.RecoveryLayout = &l
 	if err := c.writeJournal(j); err != nil {
 		return err
 	}
@@ -98,7 +100,7 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 
 	watching := path.Join(l.Spec.DataDir, RecoveryStartedFile)
 	os.Remove(watching)
-	if err := c.activate(ctx, s, l); err != nil {
+	if err := c.enableAndRestart(ctx, s, l); err != nil {
 		return err
 	}
 	if !awaitFile(ctx, watching) { // a service that exits at once can look as if it were running
@@ -127,8 +129,8 @@ func awaitFile(ctx context.Context, file string) bool {
 	}
 }
 
-// closeJournal marks a change as finished, and removes the recovery service. j can be nil.
-func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
+// removeRecoveryAndJournal marks a change as finished, and removes the recovery service. j can be nil.
+func (c *serviceChange) removeRecoveryAndJournal(ctx context.Context, j *journal) error {
 	if j == nil {
 		return nil
 	}
@@ -138,11 +140,11 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 		return err
 	}
 
-	if j.Recovery != nil {
-		if err := c.unregister(ctx, *j.Recovery); err != nil {
-			c.inst.setup.warn("cannot stop the service %s: %v", j.Recovery.Spec.Name, err)
+	if j.RecoveryLayout != nil {
+		if err := c.unregister(ctx, *j.RecoveryLayout); err != nil {
+			c.inst.deps.warn("cannot stop the service %s: %v", j.RecoveryLayout.Spec.Name, err)
 		}
-		if err := errors.Join(c.removeFiles(ctx, j.Recovery.Files), osservice.Flush(ctx, c.inst.Remote)); err != nil {
+		if err := errors.Join(c.removeFiles(ctx, j.RecoveryLayout.Files), osservice.SyncFileSystems(ctx, c.inst.RemoteShell)); err != nil {
 			return err
 		}
 	}
@@ -151,8 +153,8 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 	return durable.Remove(c.journalFile())
 }
 
-// recover undoes an interrupted change, if there is one.
-func (c *serviceChange) recover(ctx context.Context) error {
+// undoInterrupted undoes an interrupted change, if there is one.
+func (c *serviceChange) undoInterrupted(ctx context.Context) error {
 	b, err := durable.ReadPrivate(c.journalFile(), maxJournal)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -162,21 +164,21 @@ func (c *serviceChange) recover(ctx context.Context) error {
 	}
 
 	var j journal
-	if json.Unmarshal(b, &j) != nil || c.inst.lacksRoot() { // the step writes no journal that would need root
+	if json.Unmarshal(b, &j) != nil || c.inst.systemScopeLacksRoot() { // the step writes no journal that would need root
 		return durable.Remove(c.journalFile())
 	}
 
 	if j.Changing {
-		undo := &serviceChange{inst: c.inst, launch: c.launch, old: j.Old, next: j.Next, state: j.State}
+		undo := &serviceChange{inst: c.inst, launchPlugin: c.launchPlugin, oldLayout: j.OldLayout, nextLayout: j.NextLayout, priorState: j.PriorState}
 		// Files that cut the power or killed the step must not be tried in a loop.
-		undo.state.Version = j.Next.Version
-		undo.state.Outdated = outdatedWarning("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
-		c.inst.setup.warn("restoring the old service files, because their replacement was interrupted")
+		undo.priorState.AppliedVersionID = j.NextLayout.PluginVersionID
+		undo.priorState.OutdatedWarning = outdatedWarning("their replacement was interrupted", "to try again, run: fleet restart MACHINE --or-order")
+		c.inst.deps.warn("restoring the old service files, because their replacement was interrupted")
 		if err := undo.restoreOldLayout(ctx); err != nil {
 			return err
 		}
-		c.inst.UseRecord(&j.Old.Record)
+		c.inst.SetServiceRecord(&j.OldLayout.Record)
 	}
 
-	return c.closeJournal(ctx, &j)
+	return c.removeRecoveryAndJournal(ctx, &j)
 }

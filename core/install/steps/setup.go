@@ -10,32 +10,32 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Setup holds what the steps need from the program that runs them.
-type Setup struct {
+// Deps holds what the steps need from the program that runs them.
+type Deps struct {
 	// PlaneURL is the URL of the plane, for hints. It can be empty.
 	PlaneURL string
-	// Managers returns the service-manager plugins for a platform. LaunchManager starts such
+	// ListManagers returns the service-manager plugins for a platform. LaunchManager starts such
 	// a plugin, and can be called from several goroutines.
-	Managers      func(goos, goarch string) plugin.ServiceManagerList
-	LaunchManager func(ctx context.Context, name string) (osservice.Manager, error)
-	Signers       artifact.Signers
-	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
-	StayUp time.Duration
-	// BesideSessions lets a requested update start while sessions run. Orders and workspace scripts still defer it.
-	BesideSessions bool
+	ListManagers    func(goos, goarch string) plugin.ServiceManagerList
+	LaunchManager   func(ctx context.Context, name string) (osservice.ManagerPlugin, error)
+	ArtifactSigners artifact.Signers
+	// RequiredUptime is how long a new version must run without a restart before its update has succeeded. It can be 0.
+	RequiredUptime time.Duration
+	// AllowRunningSessions lets a requested update start while sessions run. Orders and workspace scripts still defer it.
+	AllowRunningSessions bool
 	// OverwriteServiceFiles lets an update replace service files that an administrator edited.
 	OverwriteServiceFiles bool
 	// OnStep is called after every step. Noticef is called with a message when the install
 	// starts to wait for something.
-	OnStep  func(wire.Step)
-	Noticef func(format string, args ...any)
+	OnStep    func(wire.Step)
+	Progressf func(format string, args ...any)
 	// Verbosef prints a detail for -v.
 	Verbosef func(format string, args ...any)
 	// Warnf prints a warning. It can be nil.
 	Warnf func(format string, args ...any)
 }
 
-func (e *Setup) warn(format string, args ...any) {
+func (e *Deps) warn(format string, args ...any) {
 	if e.Warnf != nil {
 		e.Warnf("warning: "+format, args...)
 	}

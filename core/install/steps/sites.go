@@ -12,20 +12,20 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// HostOf returns what tells this host from others that share its home directory.
-func HostOf(f *hostshell.Facts) agentpath.Host {
+// HostIdentityOf returns what tells this host from others that share its home directory.
+func HostIdentityOf(f *hostshell.Facts) agentpath.Host {
 	return agentpath.Host{OSMachineIDDigest: agentpath.OSMachineIDDigest(f.OSMachineID), Name: f.HostName}
 }
 
-// Sites describes where the account's installations are on a host, or where they would be created.
-type Sites struct {
-	DirsByScope     map[string]agentpath.Dirs // by scope
-	OtherHosts      agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
-	ConflictingHost string                    // the name of another host that is using the same directory (see agentpath.Survey.OtherHostRunning)
+// InstallLocations describes where the account's installations are on a host, or where they would be created.
+type InstallLocations struct {
+	DirsByScope       map[string]agentpath.Dirs // by scope
+	OtherHostInstalls agentpath.Survey          // other hosts' installations; set only if this host has no user-scope installation
+	ConflictingHost   string                    // the name of another host that is using the same directory (see agentpath.Survey.OtherHostRunning)
 }
 
-// in() returns the installation directories for a scope. It fails if another host is using them.
-func (s Sites) DirsFor(scope string) (agentpath.Dirs, error) {
+// DirsFor returns the installation directories for a scope. It fails if another host is using them.
+func (s InstallLocations) DirsFor(scope string) (agentpath.Dirs, error) {
 	if scope == agentpath.ScopeUser && s.ConflictingHost != "" {
 		return s.DirsByScope[scope], errHostConflict(s.ConflictingHost, s.DirsByScope[scope].Data)
 	}
@@ -38,8 +38,8 @@ func errHostConflict(host, data string) error {
 		WithHint("give each host its own /etc/machine-id, or install with --scope system")
 }
 
-// Survey reads the installations that the account has in its home directory, and in the further data directories.
-func Survey(ctx context.Context, host hostshell.Runner, home string, dirs ...string) (agentpath.Survey, error) {
+// SurveyInstallations reads the installations that the account has in its home directory, and in the further data directories.
+func SurveyInstallations(ctx context.Context, host hostshell.Runner, home string, dirs ...string) (agentpath.Survey, error) {
 	res, err := host.RunReadOnly(ctx, hostshell.Script{Args: append([]string{home}, dirs...), Body: agentpath.HomeSurveyScript})
 	if err != nil {
 		return nil, err
@@ -62,28 +62,28 @@ func DefaultScope(f *hostshell.Facts) string {
 // ClaimForHost marks the installation as belonging to this host if the OS machine ID has changed since the install.
 // Otherwise agentd would refuse to run here.
 func (inst *Installation) ClaimForHost(ctx context.Context) error {
-	h := HostOf(inst.Facts)
+	h := HostIdentityOf(inst.Facts)
 	if !agentpath.IsPerHostDir(inst.Dirs.Data) || path.Base(inst.Dirs.Data) == h.OSMachineIDDigest {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), h.FileContent(), 0o600, false)
+	_, err := inst.RemoteShell.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), h.FileContent(), 0o600, false)
 	return err
 }
 
 // RecordSharedHome records that this host shares its home directory with other hosts. It returns a note for the step's
 // progress line.
 func (inst *Installation) RecordSharedHome(ctx context.Context, others agentpath.Survey) (note string, err error) {
-	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostOf(inst.Facts).OSMachineIDDigest {
+	if agentpath.IsPerHostDir(inst.Dirs.Data) && path.Base(inst.Dirs.Data) != HostIdentityOf(inst.Facts).OSMachineIDDigest {
 		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + inst.Dirs.Data, nil
 	}
 	if len(others) == 0 || inst.Scope != agentpath.ScopeUser {
 		return "", nil
 	}
 
-	_, err = inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedHomeMarkerFile},
+	_, err = inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedHomeMarkerFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
 	if err == nil {
-		_, err = inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), HostOf(inst.Facts).FileContent(), 0o600, false)
+		_, err = inst.RemoteShell.WriteFile(ctx, path.Join(inst.Dirs.Data, agentpath.LastHostFile), HostIdentityOf(inst.Facts).FileContent(), 0o600, false)
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)

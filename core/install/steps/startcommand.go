@@ -2,23 +2,23 @@ package steps
 
 import "context"
 
-// StartCommand asks the service manager's plugin for the command that starts the service. agentd needs it if the
+// ServiceStartCommand asks the service manager's plugin for the command that starts the service. agentd needs it if the
 // service record has none, as with a system service that an older version has registered.
-func (l Local) StartCommand(ctx context.Context) ([]string, error) {
-	inst, err := l.findInstallation(ctx, l.newProgress().setup)
+func (l LocalMaintainer) ServiceStartCommand(ctx context.Context) ([]string, error) {
+	inst, err := l.findInstallation(ctx, l.newStepRunner().deps)
 	if err != nil {
 		return nil, err
 	}
 
-	record, err := inst.ReadRecord(ctx)
+	record, err := inst.ReadServiceRecord(ctx)
 	if err != nil || record == nil {
 		return nil, err
 	}
 
-	inst.UseRecord(record)
-	defer inst.StopManager()
+	inst.SetServiceRecord(record)
+	defer inst.CloseManagerPlugin()
 
-	if err := inst.startManager(ctx); err != nil {
+	if err := inst.ensureManagerPlugin(ctx); err != nil {
 		return nil, err
 	}
 

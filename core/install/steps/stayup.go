@@ -11,7 +11,7 @@ import (
 const (
 	// StepStayUp is the name of the step that watches a new version.
 	StepStayUp = "stay-up"
-	// MaxStayUp limits Setup.StayUp, so that the step ends within its time limit.
+	// MaxStayUp limits Deps.RequiredUptime, so that the step ends within its time limit.
 	MaxStayUp = 4 * time.Minute
 	// stayUpPollInterval is how often the agent is asked whether it still runs.
 	stayUpPollInterval = time.Second
@@ -25,30 +25,30 @@ func errVersionExited(id string) error {
 	return fault.New(fault.Failure, codeVersionEnded, "version %.12s started but did not keep running", id)
 }
 
-// watchUptime runs the step "stay-up", unless Setup.StayUp is 0. If the version ran before this update, the time since its
+// checkStaysUp runs the step "stay-up", unless Deps.RequiredUptime is 0. If the version ran before this update, the time since its
 // start counts.
-func (op *updater) watchUptime(ctx context.Context, ranBefore bool) error {
-	period := op.progress.setup.StayUp
+func (op *updater) checkStaysUp(ctx context.Context, ranBefore bool) error {
+	period := op.runner.deps.RequiredUptime
 	if period == 0 {
 		return nil
 	}
 
-	return op.progress.RunStep(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
-		watch := uptimeWatch{status: op.inst.Status, versionID: op.art.ID}
+	return op.runner.RunStep(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
+		watch := uptimeWatch{fetchStatus: op.inst.AgentStatus, versionID: op.art.ID}
 		if ranBefore {
 			watch.machineTime = op.inst.recentMachineTime
 		}
 		if err := watch.run(ctx, period); err != nil {
 			return false, period.String(), err
 		}
-		return false, period.String(), op.checkProbes(ctx)
+		return false, period.String(), op.checkNoProbeBroke(ctx)
 	})
 }
 
 // uptimeWatch finds out whether one run of agentd lasts.
 type uptimeWatch struct {
-	status    func(context.Context) (wire.AgentStatus, error)
-	versionID string
+	fetchStatus func(context.Context) (wire.AgentStatus, error)
+	versionID   string
 	// machineTime, unless it is nil, makes the time count for which the agent has run already.
 	machineTime func() time.Time
 }
@@ -61,7 +61,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 	answered := time.Now()
 	for {
 		statusCtx, cancel := context.WithTimeout(ctx, noResponseTimeout)
-		st, err := w.status(statusCtx)
+		st, err := w.fetchStatus(statusCtx)
 		cancel()
 
 		switch {

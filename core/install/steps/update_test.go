@@ -39,10 +39,10 @@ func (u agentWithoutCheckIn) Status(context.Context) (wire.AgentStatus, error) {
 func (agentWithoutCheckIn) Identity(context.Context) (wire.Identity, error) {
 	return wire.Identity{}, nil
 }
-func (u agentWithoutCheckIn) Update(context.Context, string, bool) error { return u.trial() }
+func (u agentWithoutCheckIn) RestartAsVersion(context.Context, string, bool) error { return u.trial() }
 
 // withTwoVersions returns an installation on this computer that runs the version "old", and also has "new".
-func withTwoVersions(t *testing.T, env *Setup) *Installation {
+func withTwoVersions(t *testing.T, env *Deps) *Installation {
 	data := t.TempDir()
 	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: data})
 	for _, id := range []string{"new", "old"} {
@@ -55,7 +55,7 @@ func withTwoVersions(t *testing.T, env *Setup) *Installation {
 		}
 	}
 
-	if err := inst.SetCurrent(t.Context(), "old"); err != nil {
+	if err := inst.SetCurrentVersion(t.Context(), "old"); err != nil {
 		t.Fatal(err)
 	}
 
@@ -66,17 +66,17 @@ func withTwoVersions(t *testing.T, env *Setup) *Installation {
 func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 	for _, passes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf}
+			env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
 			inst := withTwoVersions(t, env)
 			trial := func() error {
 				if passes {
-					return inst.SetCurrent(t.Context(), "new")
+					return inst.SetCurrentVersion(t.Context(), "new")
 				}
 				return nil
 			}
 
 			inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{data: inst.Dirs.Data, trial: trial}}
-			err := RequestedUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"}).switchVersion(t.Context())
+			err := NewRequestedUpdate(env.NewStepRunner(""), inst, &artifact.Artifact{ID: "new"}).switchVersion(t.Context())
 			if !HasCode(err, "rolled_back") {
 				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
 			}
@@ -95,16 +95,16 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			noManagers := func(_, _ string) plugin.ServiceManagerList { return plugin.ServiceManagerList{} } // so every restart fails
-			env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf, Managers: noManagers}
+			env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf, ListManagers: noManagers}
 			inst := withTwoVersions(t, env)
-			if err := inst.SetCurrent(t.Context(), "new"); err != nil {
+			if err := inst.SetCurrentVersion(t.Context(), "new"); err != nil {
 				t.Fatal(err)
 			}
 
 			inst.DiskState.CurrentVersion, inst.DiskState.previousVersion, inst.DiskState.SkippedVersion = "new", "old", c.skipped
 			inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{data: inst.Dirs.Data}}
-			op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
-			op.sameVersion = op.hasVersion(t.Context())
+			op := NewAgentDownUpdate(env.NewStepRunner(""), inst, &artifact.Artifact{ID: "new"})
+			op.alreadyOnVersion = op.isOnTargetVersion(t.Context())
 			if op.switchVersion(t.Context()) == nil {
 				t.Fatalf("%s: want the repair to fail", c.name)
 			}
@@ -130,20 +130,20 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		{stepFirstCheckIn, "edited", true},
 		{stepRestart, "written", false},
 	} {
-		env := &Setup{OnStep: func(wire.Step) {}, Noticef: func(string, ...any) {}, Verbosef: t.Logf}
+		env := &Deps{OnStep: func(wire.Step) {}, Progressf: func(string, ...any) {}, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{}} // it never responds
 		file := filepath.Join(inst.Dirs.Data, "unit")
-		state := servicestate.State{Written: []servicestate.FileHash{servicestate.HashFile(file, []byte("written"))}}
+		state := servicestate.State{WrittenFiles: []servicestate.FileHash{servicestate.HashFile(file, []byte("written"))}}
 		if err := errors.Join(os.WriteFile(file, []byte(c.onDisk), 0o600), inst.writeServiceState(t.Context(), state)); err != nil {
 			t.Fatal(err)
 		}
 
-		p := env.NewProgress("")
-		failure := p.RunRequired(t.Context(), c.failedStep, func(context.Context) error {
+		p := env.NewStepRunner("")
+		failure := p.RunSimpleStep(t.Context(), c.failedStep, func(context.Context) error {
 			return fault.New(fault.Failure, fault.CodeFailure, "failed").WithHint("the real remedy")
 		})
-		hint := fault.Of(inst.SuggestOverwrite(t.Context(), p, failure)).Hint
+		hint := fault.Of(inst.WithOverwriteHint(t.Context(), p, failure)).Hint
 		if !strings.HasPrefix(hint, "the real remedy") || strings.Contains(hint, "--overwrite-service-files") != c.suggests {
 			t.Errorf("%+v: got the hint %q", c, hint)
 		}
@@ -161,10 +161,10 @@ func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
 		{"3.0.0", false, wire.CodeDeferred}, // the last check before the upload
 		{"1.0.0", true, wire.CodeDeferred},
 	} {
-		l := Local{NoDowngrade: c.noDowngrade, OnStep: func(wire.Step) {}, Notef: t.Logf}
-		p := l.newProgress()
-		inst := p.setup.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
-		inst.Record = new(wire.ServiceRecord)
+		l := LocalMaintainer{NoDowngrade: c.noDowngrade, OnStep: func(wire.Step) {}, Notef: t.Logf}
+		p := l.newStepRunner()
+		inst := p.deps.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{Data: t.TempDir()})
+		inst.ServiceRecord = new(wire.ServiceRecord)
 		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, Sessions: 1}}}
 
 		if err := l.updateLocked(t.Context(), p, inst, art); fault.CodeOf(err) != c.want {
@@ -182,8 +182,8 @@ func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
 		"failed check-in": {PID: 2, LastCheck: new(wire.LastCheck)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			inst := new(Setup).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{})
-			if err := inst.awaitRestart(t.Context(), before); (err == nil) != (name == "checked in") {
+			inst := new(Deps).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.ScopeUser, agentpath.Dirs{})
+			if err := inst.awaitCheckInAfterRestart(t.Context(), before); (err == nil) != (name == "checked in") {
 				t.Errorf("%s: got %v", name, err)
 			}
 		})
@@ -192,10 +192,10 @@ func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
 
 func TestPruneKeepsVersionsThatMayBeNeeded(t *testing.T) { // R4
 	for sessions, keepsOlder := range []bool{false, true} {
-		inst := withTwoVersions(t, &Setup{Verbosef: t.Logf})
+		inst := withTwoVersions(t, &Deps{Verbosef: t.Logf})
 		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Sessions: sessions}}}
 		versions := filepath.Join(inst.Dirs.Data, agentpath.VersionsDir)
-		if err := errors.Join(os.Mkdir(filepath.Join(versions, "older"), 0o700), inst.SetCurrent(t.Context(), "new")); err != nil {
+		if err := errors.Join(os.Mkdir(filepath.Join(versions, "older"), 0o700), inst.SetCurrentVersion(t.Context(), "new")); err != nil {
 			t.Fatal(err)
 		}
 

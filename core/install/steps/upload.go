@@ -36,21 +36,21 @@ check_sums() {
 check_links() { while [ $# -ge 2 ]; do [ "$(readlink "$1")" = "$2" ] || return 1; shift 2; done; }
 `
 
-func linkArgs(m *artifact.Manifest) []string {
+func symlinkPairs(m *artifact.Manifest) []string {
 	var out []string
 	for _, f := range m.Files {
-		if f.Link != "" {
-			out = append(out, f.Path, f.Link)
+		if f.LinkTarget != "" {
+			out = append(out, f.Path, f.LinkTarget)
 		}
 	}
 	return out
 }
 
-// IsIntact reports whether the version directory exists and all its files match the signed manifest. The hashes
+// IsVersionIntact reports whether the version directory exists and all its files match the signed manifest. The hashes
 // are computed on the machine (R3).
-func IsIntact(ctx context.Context, h *hostshell.PluginHost, dataDir string, a *artifact.Artifact) (bool, error) {
+func IsVersionIntact(ctx context.Context, h *hostshell.PluginHost, dataDir string, a *artifact.Artifact) (bool, error) {
 	res, err := h.RunScript(ctx, hostshell.Script{
-		Args:        append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.ManifestBytes)}, linkArgs(a.Manifest)...),
+		Args:        append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.ManifestBytes)}, symlinkPairs(a.Manifest)...),
 		InlineStdin: []byte(a.Manifest.ChecksumList() + a.ID + "  " + artifact.ManifestFile + "\n"),
 		Body: HashFunctions + `
 cd "$1" 2>/dev/null || exit 92
@@ -62,11 +62,11 @@ check_links "$@" && check_sums || exit 92`})
 	return res.ExitCode == 0, nil
 }
 
-// Upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
+// UploadIfMissing sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
 // describes the artifact in the result document.
-func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
+func (inst *Installation) UploadIfMissing(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
 	doc.Artifact = describeArtifact(art)
-	ok, err := IsIntact(ctx, inst.Remote, inst.Dirs.Data, art)
+	ok, err := IsVersionIntact(ctx, inst.RemoteShell, inst.Dirs.Data, art)
 	if err != nil {
 		return false, "", err
 	}
@@ -87,14 +87,14 @@ func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, do
 	return false, fmt.Sprintf("%.1f MiB by %s", float64(art.Manifest.Archive.Size)/(1<<20), how), nil
 }
 
-// ArchivePath returns the temporary path of the archive.
-func ArchivePath(data string, art *artifact.Artifact) string {
+// IncomingArchivePath returns the temporary path of the archive.
+func IncomingArchivePath(data string, art *artifact.Artifact) string {
 	return path.Join(data, "versions", ".incoming-"+art.ID[:16]+".tar.gz")
 }
 
 // SendArchive removes what earlier uploads have left, and sends the archive.
 func (inst *Installation) SendArchive(ctx context.Context, art *artifact.Artifact) (how string, err error) {
-	_, err = inst.Remote.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
+	_, err = inst.RemoteShell.RunForOutput(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
 		Body: rmtree.RemoveTreeShellFunc + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
@@ -102,14 +102,14 @@ func (inst *Installation) SendArchive(ctx context.Context, art *artifact.Artifac
 	return inst.Conn.SendArchive(ctx, inst.Dirs.Data, art)
 }
 
-// Unpack unpacks the archive, and has the machine hash every file before the directory gets its final name (R3).
-func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) error {
+// UnpackAndVerify unpacks the archive, and has the machine hash every file before the directory gets its final name (R3).
+func (inst *Installation) UnpackAndVerify(ctx context.Context, art *artifact.Artifact) error {
 	var nonce [6]byte
 	rand.Read(nonce[:])
-	res, err := inst.Remote.RunScript(ctx, hostshell.Script{
+	res, err := inst.RemoteShell.RunScript(ctx, hostshell.Script{
 		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID,
-			ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
-			linkArgs(art.Manifest)...),
+			IncomingArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
+			symlinkPairs(art.Manifest)...),
 		InlineStdin: []byte(art.Manifest.ChecksumList()),
 		Body: HashFunctions + rmtree.RemoveTreeShellFunc + `
 umask 022
@@ -148,7 +148,7 @@ flush "$d"`})
 
 	dir := artifact.VersionDir(inst.Dirs.Data, art.ID)
 	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.ManifestBytes} {
-		if _, err := inst.Remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
+		if _, err := inst.RemoteShell.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
 			return err
 		}
 	}
@@ -158,9 +158,9 @@ flush "$d"`})
 
 // StoreArtifactSigners gives the machine the keys with which it verifies this artifact, and an update from a bundle.
 func (inst *Installation) StoreArtifactSigners(ctx context.Context, art *artifact.Artifact) error {
-	if len(inst.setup.Signers) == 0 {
+	if len(inst.deps.ArtifactSigners) == 0 {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.setup.Signers.WithLocalKey(art).Format(), 0o600, false)
+	_, err := inst.RemoteShell.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.deps.ArtifactSigners.WithLocalKey(art).Format(), 0o600, false)
 	return err
 }

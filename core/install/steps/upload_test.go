@@ -15,7 +15,7 @@ func packedAgent(t *testing.T, program, link string) *artifact.Artifact {
 	for _, name := range []string{artifact.Shim, artifact.Probes, artifact.Plugins} {
 		files[name] = []byte(name)
 	}
-	a, err := artifact.Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Files: files, Links: map[string]string{"fleet-probe-host": link}}.Pack()
+	a, err := artifact.Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Files: files, Symlinks: map[string]string{"fleet-probe-host": link}}.Pack()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,14 +30,14 @@ func TestMachineComparesUnpackedFilesWithManifest(t *testing.T) { // R3
 		"other file": packedAgent(t, "other", artifact.Plugins),
 		"other link": packedAgent(t, "agent", artifact.Shim),
 	} {
-		inst := withTwoVersions(t, &Setup{})
+		inst := withTwoVersions(t, &Deps{})
 		data := inst.Dirs.Data
 		archive, err := uploaded.ReadArchive()
-		if err := errors.Join(err, os.WriteFile(ArchivePath(data, signed), archive, 0o600)); err != nil {
+		if err := errors.Join(err, os.WriteFile(IncomingArchivePath(data, signed), archive, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 
-		err = inst.Unpack(t.Context(), signed)
+		err = inst.UnpackAndVerify(t.Context(), signed)
 		dir := artifact.VersionDir(data, signed.ID)
 		if uploaded != signed {
 			if _, statErr := os.Stat(dir); fault.CodeOf(err) != "artifact_altered" || statErr == nil {
@@ -53,7 +53,7 @@ func TestMachineComparesUnpackedFilesWithManifest(t *testing.T) { // R3
 			if err := os.WriteFile(filepath.Join(dir, artifact.Agent), []byte(content), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if got, err := IsIntact(t.Context(), inst.Remote, data, signed); got != want || err != nil {
+			if got, err := IsVersionIntact(t.Context(), inst.RemoteShell, data, signed); got != want || err != nil {
 				t.Errorf("installed program %q: got intact %t, error %v", content, got, err)
 			}
 		}

@@ -12,15 +12,15 @@ import (
 // volatileDiskWarning returns the agent's warning that a boot undoes the changes to its directory. It returns nil if there is
 // none, or if the agent does not answer.
 func (inst *Installation) volatileDiskWarning(ctx context.Context) *wire.Blocker {
-	st, err := inst.Status(ctx)
+	st, err := inst.AgentStatus(ctx)
 	if err != nil {
 		return nil
 	}
 	return wire.FindBlocker(st.Blockers, wire.CodeDiskForgets)
 }
 
-// DiskWarning returns a note for the last line of an install that the next boot will undo, or "".
-func (inst *Installation) DiskWarning(ctx context.Context) string {
+// VolatileDiskNote returns a note for the last line of an install that the next boot will undo, or "".
+func (inst *Installation) VolatileDiskNote(ctx context.Context) string {
 	b := inst.volatileDiskWarning(ctx)
 	if b == nil {
 		return ""

@@ -101,7 +101,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 		return nil, errNoRecord
 	}
 
-	key, err := artifact.SignerOf(wire.NamespaceBatch, message, signature)
+	key, err := artifact.VerifyWithEmbeddedKey(wire.NamespaceBatch, message, signature)
 	if err != nil {
 		return nil, err
 	}

@@ -86,7 +86,7 @@ func describeResult(done string, doc *wire.Install) string {
 		return own[n-1].Detail
 	}
 	if doc.Artifact != nil && doc.Artifact.Version != "" {
-		return done + " to " + artifact.Contents{Version: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String()
+		return done + " to " + artifact.Contents{AgentVersion: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String()
 	}
 	return done
 }

@@ -41,7 +41,7 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 // keys were removed despite the error. For any other error, it returns 0.
 func CountMissingSigners(err error) int {
 	if missing := new(install.NotSignersError); errors.As(err, &missing) {
-		return len(missing.Fingerprints)
+		return len(missing.MissingFingerprints)
 	}
 	return 0
 }

@@ -13,7 +13,7 @@ func (e *Env) ArtifactComposer() (*addplugins.Composer, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), Signers: signers, Catalog: e.PluginCatalog, SigningKey: e.openArtifactSigningKey, Notef: e.Call.Notef})
+	e.artifacts.CompareAndSwap(nil, &addplugins.Composer{StockDirs: e.ArtifactDirs(), StockSigners: signers, PluginCatalog: e.PluginCatalog, SigningKey: e.openArtifactSigningKey, Notef: e.Call.Notef})
 	return e.artifacts.Load(), nil
 }
 

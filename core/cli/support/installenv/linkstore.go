@@ -18,7 +18,7 @@ func (s linkStore) LearnAudienceKey(machine string, id wire.Identity) error {
 	return err
 }
 
-func (s linkStore) ForgetKey(machine string) error {
+func (s linkStore) ForgetSigningKey(machine string) error {
 	return s.plane.MachineKeys().ForgetSigningKey(machine)
 }
 
@@ -26,15 +26,15 @@ func (s linkStore) Forget(ctx context.Context, machines ...string) error {
 	return s.plane.MachineKeys().Forget(ctx, machines...)
 }
 
-func (s linkStore) NoteFirstLabels(machine string, labels map[string]string) error {
+func (s linkStore) QueueFirstLabelsForTeam(machine string, labels map[string]string) error {
 	return s.plane.Changes().QueueInitialLabels(machine, labels)
 }
 
-func (s linkStore) NoteDeleted(machine string) error {
+func (s linkStore) QueueDeletionForTeam(machine string) error {
 	return s.plane.Changes().Queue(localstate.TeamChange{Kind: localstate.ChangeDeleted, Subject: machine})
 }
 
-func (s linkStore) OwnKeys() []string {
+func (s linkStore) OwnKeyFingerprints() []string {
 	if s.plane.Login().KeyFingerprint() == "" {
 		return nil
 	}

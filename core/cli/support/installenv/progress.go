@@ -174,10 +174,10 @@ func (p *progress) HostKeyPrompt(c *command.Call) func(context.Context, hostkey.
 func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	p := newProgress(c)
 	installer.OnStep = p.printStep
-	installer.Noticef = p.setSpinnerStatus
+	installer.Progressf = p.setSpinnerStatus
 	installer.OnUploadProgress = p.showUpload
-	withPassword := installer.SudoWithPassword
-	installer.SudoWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
+	withPassword := installer.BecomeRootWithPassword
+	installer.BecomeRootWithPassword = func(ctx context.Context, conn *ssh.Conn) error {
 		p.Erase()
 		return withPassword(ctx, conn)
 	}
